@@ -162,6 +162,7 @@ class ConfigurationError(IdempotencyError):
 
 
 _BY_REASON = {error.reason: error for error in IdempotencyError.__subclasses__()}
+# Parses a frozen wording: every release of the database objects must keep this prefix of DETAIL.
 _REASON = re.compile(r"Reason: (idempotency_\w+)\.")
 _DRIVERS = ("psycopg", "asyncpg", "sqlalchemy", "django.db")
 # Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
@@ -187,6 +188,7 @@ def sqlstate(error: BaseException) -> str:
 
 
 def _by_reason(error: BaseException) -> IdempotencyError | None:
+    """Returns the package's exception for the reason in a database error's constraint name or DETAIL, or None."""
     for cause in reversed(list(_driver_errors(error))):  # An ORM's wrapper copies only some fields.
         fields = getattr(cause, "diag", cause)
         # An error that a Citus worker reports has no constraint name.
@@ -223,7 +225,10 @@ def classify(error: BaseException) -> IdempotencyError | None:
 
 
 def _names_missing_function(error: BaseException) -> bool:
-    """Only an error in the statement itself has a position; one in a trigger that the statement fires has none."""
+    """Whether the schema or function that the statement names does not exist.
+
+    Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
+    """
     fields = [getattr(cause, "diag", cause) for cause in _driver_errors(error)]
     positions = (getattr(field, "statement_position", None) or getattr(field, "position", None) for field in fields)
     return sqlstate(error) in _UNDEFINED_SCHEMA_OR_FUNCTION and any(positions)
@@ -263,6 +268,7 @@ def is_lost(error: BaseException) -> bool:
 
 def differing_paths(detail: str) -> list[str]:
     """Returns the paths in the DETAIL of a mismatch, whose format docs/reference-errors.md defines."""
+    # This wording is frozen, because released packages parse it.
     paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")
     return re.split(r", (?=/|…|\.\.\.)", paths) if paths else []
 
@@ -272,5 +278,5 @@ def setup_error(message: str, entry: Entry = "a-route-is-not-set-up") -> Configu
 
 
 def with_entry(message: str, entry: Entry) -> str:
-    """Completes the message for a mistake in the application's set-up. Never use it for a response to the client."""
+    """Appends a link to an entry of the troubleshooting page. Never use it for a response to the client."""
     return f"{message}. See troubleshooting.md#{entry} in the manual."

@@ -58,6 +58,7 @@ def _is_installed(database: Driver, quoted: str) -> bool:
 
 
 def _delete_attempts(database: Driver, quoted: str, escaped: str) -> None:
+    """Deletes committed attempts on a second connection, outside the test's transaction. Needs an ORM's settings."""
     if isinstance(database, Django):
         from .django._attempt.store import AliasSource
 

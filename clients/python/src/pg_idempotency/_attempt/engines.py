@@ -17,7 +17,7 @@ from .store import BlockingStore, LoopStore
 
 
 def check_source(session: object, attempt_pool: Any, *, allows_async: bool) -> None:
-    """Checks what depends on the framework, when the route is defined."""
+    """Raises `ConfigurationError` unless the route has a session or an `attempt_pool` that its framework can use."""
     if attempt_pool is None:
         if session is None:
             raise ConfigurationError('mode="attempt" needs session or attempt_pool, to connect to the database')
@@ -27,7 +27,11 @@ def check_source(session: object, attempt_pool: Any, *, allows_async: bool) -> N
 
 
 class EngineSource:
-    """Uses `attempt_pool` or an engine without a pool itself, or else new connections like those of the session."""
+    """Creates the store for a SQLAlchemy application.
+
+    The store borrows connections from `attempt_pool`, or from an engine with NullPool. Otherwise it uses the package's
+    own pool, because handlers could exhaust the application's pool and so prevent the renewal of leases.
+    """
 
     def __init__(self, session: Callable[[], object], attempt_pool: object) -> None:
         self._engine = _engine(current_session(session()) if attempt_pool is None else attempt_pool)
@@ -44,6 +48,7 @@ class EngineSource:
         return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
 
     def loop_store(self) -> LoopStore:
+        """Returns a store for the running event loop. The statements of a synchronous engine run in threads."""
         is_async = self._engine.dialect.is_async
         if is_async and self._borrows:
             return LoopStore(lambda call: _in_greenlet(lambda: self._borrow(call)))
@@ -61,12 +66,16 @@ class EngineSource:
         return LoopStore(in_thread)
 
     def _close_on_dispose(self, pool: Pool | LoopPool) -> None:
+        """Makes engine.dispose() close the pool too, without keeping the pool alive."""
         if pool.keeps_idle:
             reference = weakref.ref(pool)
             event.listen(self._engine, "engine_disposed", lambda _: (alive := reference()) and alive.close())
 
     def connect(self) -> Any:
-        """A copy of the engine's pool has its creator, arguments and event hooks, but none of its connections."""
+        """Opens a driver connection that has the engine's settings, but belongs to no pool.
+
+        A copy of the engine's pool has its creator, arguments and event hooks, but none of its connections.
+        """
         pooled = self._engine.pool.recreate().connect()
         connection = pooled.driver_connection
         pooled.commit()  # The application's connect hooks may have changed settings.
@@ -77,6 +86,7 @@ class EngineSource:
         return await async_link(await _in_greenlet(self.connect))
 
     def _borrow(self, call: Call) -> Row:
+        """Runs one call in autocommit mode, on a connection from the engine's pool."""
         placeholder = "$n" if self._engine.dialect.paramstyle == "numeric_dollar" else "%s"
         with self._engine.connect() as connection:
             connection.connection.commit()  # The application's hooks may have begun a transaction.
@@ -85,6 +95,7 @@ class EngineSource:
 
 
 def _engine(source: Any) -> Engine:
+    """Returns the synchronous Engine behind a session, connection or engine, each of which may be asynchronous."""
     source = getattr(source, "sync_session", source)
     if hasattr(source, "get_bind"):
         try:

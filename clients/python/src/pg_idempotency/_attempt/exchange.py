@@ -94,7 +94,9 @@ def is_enclosed(environment: Mapping[str, Any]) -> bool:
 
 
 class Exchange:
-    """The decorator calls `claim` and `running`. The middleware calls `start`, `add`, `end` and `recorded`.
+    """The state of one request and its response in attempt mode.
+
+    The decorator calls `claim` and `running`. The middleware calls `start`, `add`, `end` and `recorded`.
 
     After a timeout, the handler and the middleware can be in different threads.
     """
@@ -106,7 +108,7 @@ class Exchange:
         self.replacement: Response | None = None
         """A replay or an error response, which the middleware sends instead of the application's."""
         self.is_withheld = False
-        """The replacement stands for a response of the handler, and must wait until the outcome is recorded."""
+        """The handler's refusal is replaced with 409, which must wait until the outcome is recorded."""
         self.report: Report | None = None
         """Is sent with the response if the request ends before the claim, for a reason that is not the package's."""
         self.capture: Capture | None = None
@@ -115,14 +117,20 @@ class Exchange:
         self._lock = threading.RLock()
         self._keeper: Keeper | None = None
         self._handlers, self._has_run, self._has_acted = 0, False, False
+        """The number of running handlers; whether one has started; whether an earlier call lacked not_performed()."""
         self._has_started = self._has_ended = self.is_recording = False
+        """Whether `start` was called, `end` was called, and the outcome was passed to the keeper."""
         self._fault: str | None = None
+        """Why the response must not be stored."""
         self._withholds_refusals = False
 
     async def claim(
         self, store: Store, route: Route, report: Report, request: dict[str, str], accept_encoding: str | None
     ) -> None:
-        """Raises `Skipped` or one of the package's errors, unless this request has acquired the report's key."""
+        """Acquires the report's key, sets `attempt`, and starts renewing the lease.
+
+        Raises `Skipped` with the response if the key has one, or one of the package's errors if it cannot be acquired.
+        """
         assert report.key
         self.route, lease, report.outcome = route, Lease(report.key, route.lease), "failed"
         with report.sending_errors():
@@ -152,7 +160,11 @@ class Exchange:
             self._record_if_done()
 
     async def _begin(self, store: Store, lease: Lease, request: object, wait: float) -> Row:
-        """Polls, because begin_attempt does not wait for a lease, and a waiting statement would hold a connection."""
+        """Calls begin_attempt until the key is acquired or finished, for up to `wait` seconds.
+
+        It polls, because begin_attempt does not wait for a lease, and a waiting statement would hold a connection. The
+        result has the columns that `Lease.begin` lists.
+        """
         call, deadline, pause = lease.begin(request, STATEMENT_WAIT), time.monotonic() + wait, 0.02
         while True:
             self._require_client()
@@ -168,6 +180,7 @@ class Exchange:
             pause = min(pause * 2, 0.5)
 
     def replace(self, response: Response) -> Skipped:
+        """Sets the response to send instead of the application's, and returns the exception that skips the handler."""
         with self._lock:
             if not self._has_started:
                 self.replacement = response
@@ -175,6 +188,7 @@ class Exchange:
 
     @property
     def is_open(self) -> bool:
+        """Whether the request is still waiting for its response to start."""
         return not (self._has_started or self._has_ended)
 
     def _require_client(self) -> None:
@@ -213,6 +227,7 @@ class Exchange:
             self._fault = self._fault or cause
 
     def start(self, status: int, headers: Headers) -> None:
+        """Handles the status and headers of the response: withholds it, marks it as failed, or starts copying it."""
         with self._lock:
             self._has_started = True
             if self.report and not self.route:
@@ -228,7 +243,10 @@ class Exchange:
                 self.capture = Capture(status, headers, self.route.max_response_bytes)
 
     def _hides_earlier_run(self, status: int) -> bool:
-        """The client would take the status as final, and pay again with a new key."""
+        """Whether the status is a refusal by the handler itself, although an earlier run may have acted.
+
+        The client would take it as proof that nothing has happened, and pay again with a new key.
+        """
         if not self.attempt or self.replacement or is_success(status) or rule(status).attempt != "store":
             return False
         return self._withholds_refusals and not self.attempt._has_provider_responded
@@ -241,7 +259,7 @@ class Exchange:
         return refreshed(self.replacement, headers)
 
     def add(self, chunk: bytes) -> bool:
-        """Returns True if the chunk must be held back until the outcome is recorded."""
+        """Copies a chunk of the body. Returns True if the chunk must be held back until the outcome is recorded."""
         if self.capture:
             self.capture.add(chunk)
         return self.is_withheld or bool(self.capture and self.capture.is_full)
@@ -254,7 +272,7 @@ class Exchange:
         return max(self._keeper.deadline - time.monotonic(), 0)
 
     def end(self, error: BaseException | None = None) -> None:
-        """Call this when the application is done with the request. It does not block, and can be called again."""
+        """Records that the application is done with the request. It does not block, and can be called again."""
         with self._lock:
             if error and not self._has_ended:
                 self.mark_failed(type(error).__name__)
@@ -269,15 +287,18 @@ class Exchange:
             await self._keeper.recorded()
 
     async def done(self) -> None:
+        """Waits until the keeper has recorded the outcome or has given up."""
         if self._keeper:
             await self._keeper.done()
 
     def _record_if_done(self) -> None:
+        """Passes the outcome to the keeper once the request and all handlers have ended. The caller holds the lock."""
         if self._keeper and self._has_ended and not self._handlers and not self.is_recording:
             self.is_recording = True
             self._keeper.end(self._ending())
 
     def _ending(self) -> Ending:
+        """Decides what to record: a response, a released attempt, or a failure without a result."""
         assert self.attempt and self.route
         if self.is_withheld:
             return Ending(str(self._fault), is_unknown=True)
@@ -300,7 +321,10 @@ class Exchange:
 
 
 async def _withholds_refusals(store: Store, lease: Lease) -> bool:
-    """Withholding a refusal helps only if someone will find out what the earlier run did."""
+    """Whether this run's refusals must be withheld: an earlier run may have acted, and someone will reconcile it.
+
+    If the contract cannot be read, releases the attempt and raises the error.
+    """
     try:
         return lease.may_have_acted and await lease.needs_reconciliation(store.call)
     except Exception:
@@ -309,7 +333,10 @@ async def _withholds_refusals(store: Store, lease: Lease) -> bool:
 
 
 async def _reject_repeatable(store: Store, lease: Lease) -> None:
-    """Only a repeatable operation accepts retry_attempt, and the application's role cannot read the contract."""
+    """Ends the run and raises `ConfigurationError` if the default operation's contract is repeatable.
+
+    The application's role cannot read the contract, so this tries retry_attempt, which fails for any other contract.
+    """
     with suppress(WrongStateError):
         await store.call(lease.end("retry_attempt", note := f"{DEFAULT_OPERATION} must not be repeatable"))
         lease.warn(note)

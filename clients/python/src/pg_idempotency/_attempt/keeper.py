@@ -39,6 +39,8 @@ class Ending(NamedTuple):
 
 
 class Keeper:
+    """Renews one lease in a thread or task, until `end` provides the outcome or `timeout` seconds have passed."""
+
     def __init__(self, store: Store, lease: Lease, timeout: float, report: Report) -> None:
         self._store, self._lease, self._report = store, lease, report
         self._expiry = time.monotonic() + lease.seconds
@@ -46,14 +48,18 @@ class Keeper:
         self._ending: Ending | None = None
         self._lock, self._has_stopped = threading.Lock(), False
         self._ended, self._tried, self._done = store.signal(), store.signal(), store.signal()
+        """Are set by `end`, after the first try to record the outcome, and after the last try."""
         store.spawn(self._keep)
 
     def has_lost_lease(self) -> bool:
-        """Uses the clock, because a renewal that fails or hangs cannot report that another request has taken over."""
+        """Whether the lease has expired or was taken over, or `attempt_timeout` has passed.
+
+        Uses the clock, because a renewal that fails or hangs cannot report that another request has taken over.
+        """
         return time.monotonic() >= min(self._expiry, self.deadline)
 
     def end(self, ending: Ending) -> None:
-        """Call this once, after the handler has stopped."""
+        """Starts recording the outcome in the background. Call this once, after the handler has stopped."""
         with self._lock:
             self._ending = ending
             if isinstance(self._store, BlockingStore):
@@ -71,6 +77,10 @@ class Keeper:
         await self._done.wait(max(self.deadline - time.monotonic(), 0) + RETRY_SECONDS)
 
     async def _keep(self) -> None:
+        """Renews the lease until `end` is called, and then records the outcome.
+
+        After a timeout it stops early and sets `_has_stopped`, so that `end` starts the recording itself.
+        """
         is_owner = True
         while not await self._ended.wait(min(self._lease.renewal_interval, self.deadline - time.monotonic())):
             if time.monotonic() >= self.deadline:
@@ -83,6 +93,7 @@ class Keeper:
             await self._record()
 
     async def _renew(self) -> bool:
+        """Extends the lease. Returns False if this run no longer holds the key; a database error is only logged."""
         expiry = time.monotonic() + self._lease.seconds
         try:
             if (await self._store.call(self._lease.renew()))[0] != "acquired":
@@ -94,13 +105,17 @@ class Keeper:
         return True
 
     async def _time_out(self) -> None:
-        """If the lease merely expired, a repeatable operation would start a second handler."""
+        """Marks the attempt as unknown, because its handler has exceeded `attempt_timeout`.
+
+        If the lease merely expired, a repeatable operation would start a second handler.
+        """
         try:
             await self._lease.mark_unknown(self._persist, "attempt_timeout")
         except Exception:
             self._lease.warn_unrecorded("attempt_timeout")
 
     async def _record(self) -> None:
+        """Writes the outcome, reports it to `on_outcome`, and wakes the waiters, even if the write fails."""
         assert self._ending
         outcome: OutcomeName = "unknown"
         try:
@@ -114,6 +129,7 @@ class Keeper:
             self._done.set()
 
     async def _write(self, ending: Ending) -> OutcomeName:
+        """Stores the response, or else ends the run without one. Returns the outcome for `on_outcome`."""
         lease, note = self._lease, ending.note
         if ending.is_unknown:
             await lease.mark_unknown(self._persist, note)
@@ -129,6 +145,7 @@ class Keeper:
         return _WITHOUT_RESULT.get(state, "unknown")
 
     async def _complete(self, result: Result, status: int) -> None:
+        """Stores the result. If the database rejects it, for example for its size, stores a 410 response instead."""
         try:
             await self._store_result(result, status)
         except InvalidArgumentError as error:
@@ -136,6 +153,11 @@ class Keeper:
             await self._store_result(not_stored(status), status)
 
     async def _store_result(self, result: Result, status: int) -> None:
+        """Completes the attempt. `status` is the handler's, and differs from the result's if that is a stand-in 410.
+
+        A 0.5.0 database cannot be asked whether a status is transient. There, a trial completion with the real status
+        either raises `TransientStatusError` or is rolled back.
+        """
         hides_status = not is_success(status) and result.http_status != status
         if hides_status and not await self._lease.is_database_current(self._persist):
             # Only the server knows the contract's transient statuses, and the stored status is not the real one.
@@ -147,6 +169,7 @@ class Keeper:
         await self._persist(self._lease.finish(result, "state"))
 
     async def _persist(self, call: Call) -> Row:
+        """Commits a call, and retries temporary failures with backoff for up to `RETRY_SECONDS`."""
         deadline, pause = time.monotonic() + RETRY_SECONDS, 0.1
         while True:
             try:
@@ -167,7 +190,10 @@ class Keeper:
 
 @atexit.register
 def _finish_recording() -> None:
-    """A WSGI server waits for its requests, but a response does not wait for a slow or unavailable database."""
+    """Delays the exit of the process until pending outcomes are recorded, for up to `RETRY_SECONDS`.
+
+    A WSGI server waits for its requests, but a response does not wait for a slow or unavailable database.
+    """
     deadline = time.monotonic() + RETRY_SECONDS
     for keeper in _recording.copy():
         keeper.await_at_exit(deadline)

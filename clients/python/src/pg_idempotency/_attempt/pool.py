@@ -34,6 +34,8 @@ class Link(NamedTuple):
 
 
 class _Pool:
+    """The idle connections of a pool. Subclasses limit how many connections are in use."""
+
     def __init__(self, keeps_idle: bool) -> None:
         self.keeps_idle, self._pid = keeps_idle, os.getpid()
         self._idle: deque[tuple[Link, float]] = deque()
@@ -49,6 +51,7 @@ class _Pool:
         return cast(Self, pool)
 
     def _register(self, owner: object, forget: Callable[[], object]) -> None:
+        """Closes the pool when `owner` is garbage collected. `forget` removes the pool from the registry."""
         self._finalizer = weakref.finalize(owner, self.close)
 
     def close(self) -> None:
@@ -62,6 +65,7 @@ class _Pool:
                 _close(self._idle.pop()[0])
 
     def _take(self) -> Link | None:
+        """Returns the most recently used idle connection, or None. Closes any that have been idle for too long."""
         with suppress(IndexError):
             while True:
                 link, since = self._idle.pop()
@@ -72,6 +76,7 @@ class _Pool:
 
     @contextmanager
     def _using(self, link: Link) -> Iterator[None]:
+        """Returns the connection to the pool after the block, or closes it if an error may have broken it."""
         is_usable = True
         try:
             yield
@@ -95,6 +100,7 @@ class Pool(_Pool):
         self._slots = threading.Semaphore(SIZE)
 
     def execute(self, connect: Callable[[], Link], call: Call) -> Row:
+        """Runs a call on an idle or new connection. Raises `UnavailableError` if the pool stays busy."""
         if not self._slots.acquire(timeout=WAIT_SECONDS):
             raise UnavailableError(_BUSY)
         try:
@@ -113,6 +119,7 @@ class LoopPool(_Pool):
         self._slots, self._loop = asyncio.Semaphore(SIZE), asyncio.get_running_loop()
 
     def _register(self, owner: object, forget: Callable[[], object]) -> None:
+        """Also closes and unregisters the pool when its event loop shuts down."""
         super()._register(owner, forget)
 
         async def lifetime() -> AsyncIterator[None]:
@@ -128,6 +135,7 @@ class LoopPool(_Pool):
             cast(Any, anext(self._lifetime)).send(None)
 
     def close(self) -> None:
+        """Closes the idle connections in the pool's event loop. Any thread can call this."""
         if running_loop() is self._loop:
             return super().close()
         with suppress(RuntimeError):  # The loop is closed.

@@ -177,7 +177,7 @@ def recover_attempts(
 
 
 def _list(database: Driver, schema: str, operation: str) -> Iterator[_Listed]:
-    """Includes the keys that are too recent, so that they can be counted."""
+    """Yields the operation's unfinished attempts, page by page. Includes recent ones, so that they can be counted."""
     scope = key = None
     while True:
         arguments = text(operation), interval(0), integer(_PAGE_SIZE), text(scope), text(key)
@@ -204,7 +204,10 @@ def _is_taken(database: Driver, key: Key) -> bool:
 
 
 def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attempt_timeout: float) -> str:
-    """Returns the name of the key's count."""
+    """Asks `decide` about one attempt, and commits the verdict together with the writes of `record`.
+
+    Returns the field of `RecoveryCounts` to increment. Raises only errors that would also affect the other keys.
+    """
     result = record = None
     try:
         decision = _ask(database, decide, listed.attempt) if listed.needs_decision else RUN_AGAIN
@@ -225,6 +228,7 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attem
         with database.transaction():
             (lock_timeout,) = database.execute("SELECT pg_catalog.current_setting('lock_timeout')")
             database.call(_set_lock_timeout(_LOCK_TIMEOUT))
+            # The second column, `replayed`, is true if another worker has already given this verdict.
             if database.call(key.reconcile(verdict, "recover_attempts", result, listed.expected_token))[1]:
                 return "raced"
             has_verdict = True
@@ -248,6 +252,7 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attem
 
 
 def _result(response: Response | Result, attempt: UnsettledAttempt) -> Result:
+    """Converts the response of a `Recovered` verdict to its stored form."""
     if isinstance(response, Result):
         return response
     if attempt.method is None or attempt.path is None:  # Its caller would get the stored form of the response.
@@ -260,7 +265,7 @@ def _set_lock_timeout(value: str) -> Call:
 
 
 def _ask(database: Driver, decide: _Decide, attempt: UnsettledAttempt) -> object:
-    """Ends a transaction that a query in `decide` has begun. The verdict would otherwise only be a savepoint in it."""
+    """Calls `decide`, and ends any transaction that it has begun, in which the verdict would only be a savepoint."""
     try:
         decision = check_result(decide(attempt))
         if database.in_transaction():

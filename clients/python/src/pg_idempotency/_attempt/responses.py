@@ -63,7 +63,10 @@ def of_middleware(headers: Headers, original: Iterable[str] | None) -> Headers:
 
 
 def placeholder(replacement: Response, limit: int) -> Response:
-    """Returns what the application's middleware sees. Its changes to the body are already in a stored response."""
+    """Returns a copy of the replacement, decompressed if possible, to pass through the application's middleware.
+
+    Only the middleware's headers are kept. Its changes to the body are already in a stored response.
+    """
     try:
         return acceptable(replacement, "identity", limit)
     except NotAcceptableError:

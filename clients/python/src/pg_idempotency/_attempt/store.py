@@ -26,6 +26,7 @@ def is_temporary(error: BaseException) -> bool:
 
 
 def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Starts a task, and keeps it from being garbage collected until it is done."""
     task = asyncio.create_task(coroutine)
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
@@ -49,6 +50,8 @@ class Signal:
 
 
 class LoopSignal(Signal):
+    """A `Signal` whose waiter suspends its task instead of blocking the thread."""
+
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__()
         self._loop, self._woken = loop, asyncio.Event()
@@ -67,7 +70,7 @@ class LoopSignal(Signal):
 
 class Store(ABC):
     async def call(self, call: Call) -> Row:
-        """Commits one call. Each carries its run's fencing token, so it can be sent again on a new connection."""
+        """Commits one call, with one retry after a temporary failure. The call's fencing token makes that safe."""
         for _ in range(2):
             try:
                 with translated(call.schema, call.function):

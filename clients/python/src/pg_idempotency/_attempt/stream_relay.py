@@ -1,4 +1,8 @@
-"""Passes the body of a response on while copying it, and reads it to its end after the client has gone."""
+"""Passes the body of a response on while copying it, and reads it to its end after the client has gone.
+
+A relay replaces the body's iterator in Django and Flask. A server stops reading after a disconnect, which would leave
+the outcome unknown although the handler has succeeded.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -19,6 +23,10 @@ class _Relay:
         self._exchange, self._is_gone, self.has_ended = exchange, False, False
 
     async def _copy(self, source: AsyncIterable[bytes], recorded: _Wait) -> AsyncGenerator[bytes, None]:
+        """Yields the chunks while copying them to the exchange, and then ends the exchange.
+
+        The chunk that completes a body of known length waits for `recorded`, so that an immediate retry gets a replay.
+        """
         exchange, held, failure = self._exchange, [], None
         try:
             async for chunk in source:
@@ -59,6 +67,7 @@ class Relay(_Relay):
         self.chunks: Iterator[bytes] = iter(lambda: run(anext(copy, None)), None)
 
     def drain(self) -> None:
+        """Reads the chunks that the server has not read, so that the response can be stored."""
         self._is_gone = True
         with best_effort("read the rest of a response"):  # Another thread may still be reading it.
             for _ in self.chunks:
@@ -86,6 +95,7 @@ class AsyncRelay(_Relay):
             yield item
 
     async def drain(self) -> None:
+        """Reads the chunks that the server has not read, until `attempt_timeout`, and ends the exchange."""
         self._is_gone, self._reader = True, self._reader or start_task(self._read())
         if self._queue.full():
             self._queue.get_nowait()
@@ -97,6 +107,7 @@ class AsyncRelay(_Relay):
         self._exchange.end()
 
     async def _read(self) -> None:
+        """Puts each chunk into the queue, followed by None or the source's exception."""
         try:
             async with aclosing(self._copied):
                 async for chunk in self._copied:
@@ -106,4 +117,5 @@ class AsyncRelay(_Relay):
             await self._pass(error)
 
     async def _pass(self, item: bytes | Exception | None) -> None:
+        """Queues an item for `chunks`, or discards it if the client has disconnected."""
         await (asyncio.sleep(0) if self._is_gone else self._queue.put(item))  # The source itself may never suspend.

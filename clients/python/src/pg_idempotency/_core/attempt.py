@@ -132,6 +132,7 @@ class Run:
         return cast(Row, await resolved(self.database.commit(call)))
 
     async def begin(self, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+        """Acquires the key and returns its `Attempt`, or returns the stored `Outcome` of a finished key."""
         database, lease = self.database, self.lease
         if database.in_transaction() and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
             raise InTransactionError(with_entry(_OPEN_TRANSACTION, "an-attempt-cannot-start"))
@@ -144,17 +145,20 @@ class Run:
         return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
 
     async def renew(self, current: Attempt) -> None:
+        """Renews the lease once, unless its connection is in a transaction, where the renewal would not commit."""
         with best_effort("renew a lease"), self.database.background() as background:
             if not background.in_transaction():
                 current.lease_lost = (await resolved(background.commit(self.lease.renew())))[0] != "acquired"
 
     async def finish(self, record: Callable[[Any], Awaitable[object]] | None) -> Outcome:
+        """Stores `result` and commits. `record` runs in the same transaction, except for a refusal."""
         assert self.result
         row = await self._complete(self.result, None if self.result.refused else record)
         await self._end_transaction("commit")
         return Outcome.of(row)
 
     async def give_up(self, error: BaseException) -> None:
+        """Rolls back, and ends the run without a result. Only the callback's `NotPerformedError` frees the key."""
         with best_effort("roll back after a failed attempt"):
             await self._end_transaction("rollback")
         is_free = isinstance(error, NotPerformedError) and self.result is None
@@ -181,11 +185,12 @@ class Run:
             raise raised from error
 
     async def _end_transaction(self, method: str) -> None:
-        """The callback may have begun one implicitly, for example by a lazy load."""
+        """Calls "commit" or "rollback" if the callback has left a transaction open, for example by a lazy load."""
         if self.database.in_transaction() and not self._is_in_test:
             await resolved(getattr(self.database.connection, method)())
 
     async def _complete(self, result: Result, record: Callable[[Any], Awaitable[object]] | None) -> Row:
+        """Runs `record` and stores the result in one transaction. If the connection is lost, retries once."""
         database = self.database
         try:
             call = self.lease.finish(result)
@@ -221,7 +226,7 @@ class Run:
                 yield
 
     async def _reconnect(self) -> bool:
-        """Returns False for a driver's own connection, which cannot be replaced."""
+        """Makes the ORM reconnect for its next statement. Returns False for a plain driver, which cannot."""
         if isinstance(self.database, Django):
             self.database.connection.close()
         elif isinstance(self.database, SqlAlchemy | AsyncSqlAlchemy):
@@ -231,6 +236,7 @@ class Run:
 
 @contextmanager
 def _renewing(steps: Run, current: Attempt) -> Iterator[None]:
+    """Renews the lease in a thread during the block."""
     stop = threading.Event()
 
     def renew() -> None:

@@ -11,7 +11,7 @@ def check_callback(callback: object) -> None:
 
 
 def check_result(value: object) -> object:
-    """Returns a callback's result, or raises TypeError."""
+    """Returns a callback's result. Raises TypeError for a coroutine or generator, whose body has not run."""
     if iscoroutine(value):
         value.close()
         raise TypeError("the callback returned an asynchronous call; use pg_idempotency.aio, and await every call")

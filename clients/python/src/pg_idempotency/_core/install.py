@@ -41,6 +41,7 @@ def configure_operation(
 
 
 def migrate(connection: object, call: Call, commit: bool | None = None) -> None:
+    """Runs a migration's call, or prints it in Alembic's offline mode. Does nothing on other databases."""
     if _is_offline(connection):
         _print(connection, call.inline())
     elif (database := driver(connection)).is_postgresql():

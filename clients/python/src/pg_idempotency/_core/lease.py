@@ -40,6 +40,10 @@ class Lease:
         self._is_database_current: bool | None = None
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
+        """Returns the call of begin_attempt. Its row has these columns:
+
+        0 state, 1 replayed, 2 response, 3 http_status, 4 provider_key, 5 request, 6 attempt, 7 retry_after in seconds.
+        """
         arguments = jsonb(request), self.duration, self.token, interval(wait_timeout)
         return self.key.call("begin_attempt", _BEGUN, *arguments)
 
@@ -50,7 +54,7 @@ class Lease:
         return self.key.finish(result, token=self.token, columns=columns)
 
     def end(self, function: str, note: str, *arguments: Argument) -> Call:
-        """Ends the run without a result."""
+        """Returns the call of `function`, which ends the run without a result."""
         return self.key.call(function, "state", self.token, text(note), *arguments)
 
     async def is_database_current(self, send: Send) -> bool:
@@ -60,7 +64,7 @@ class Lease:
         return self._is_database_current
 
     async def _send_if_current(self, send: Send, call: Call) -> Row | None:
-        """Returns None if the database does not have the function."""
+        """Calls a function that 0.6.0 has added. Returns None if the database does not have it."""
         try:
             return await send(call) if await self.is_database_current(send) else None
         except Exception as error:
@@ -70,7 +74,10 @@ class Lease:
             return None
 
     async def prepare(self, send: Send, acquired: Row) -> None:
-        """Sets `may_have_acted`. If this raises an error, the key has been given up, and the handler must not run."""
+        """Checks the row of an acquired key, and sets `may_have_acted`.
+
+        If this raises an error, the key has been given up, and the handler must not run.
+        """
         try:
             provider_key, number = acquired[4], acquired[6]
             if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
@@ -106,7 +113,7 @@ class Lease:
         return str(row[0])
 
     async def mark_unknown(self, send: Send, note: str) -> None:
-        """Prevents another run, even of a repeatable operation."""
+        """Marks the attempt as unknown, which prevents another run even of a repeatable operation."""
         self.warn(note)
         if not self._is_unknown:
             with suppress(WrongStateError):  # An operator has reconciled the attempt.
@@ -114,7 +121,10 @@ class Lease:
             self._is_unknown = True
 
     async def give_up(self, send: Send, note: str, *, is_free: bool = False) -> str | None:
-        """Ends a run without a result. Returns "freed" or the key's state, or None if nothing could be recorded."""
+        """Ends a run without a result. Returns "freed" or the key's state, or None if nothing could be recorded.
+
+        `is_free` says that this run certainly had no effect, so the attempt is released for a retry.
+        """
         try:
             if is_free and not self._is_unknown:
                 with suppress(WrongStateError):  # The lease has expired, and a retry has made the key unknown.
@@ -134,8 +144,10 @@ class Lease:
         return state
 
     async def _fail(self, send: Send, note: str) -> str:
+        """Releases a repeatable attempt, and marks any other as unknown. Returns the new state."""
         if row := await self._send_if_current(send, self.end("fail_attempt", note)):
             return str(row[0])
+        # A 0.5.0 database has no fail_attempt.
         for function in "retry_attempt", "mark_attempt_unknown":
             with suppress(WrongStateError):  # The operation is not repeatable, or the outcome is already unknown.
                 return str((await send(self.end(function, note)))[0])
@@ -149,13 +161,16 @@ class Lease:
             logger.warning("idempotency key has no outcome: %s", line)
 
     def warn_unrecorded(self, note: str) -> None:
-        """Call this while handling the error."""
+        """Logs that the outcome could not be written. Call it in an `except` block, for the traceback."""
         logger.exception("could not record the end of an attempt (%s)", note)
         self.warn(f"the outcome could not be recorded ({note})")
 
 
 def _has_old_library(error: Exception) -> bool:
-    """After an update of the extension, a session can see a function whose code it has not loaded."""
+    """Whether the error, or its cause, reports an undefined function.
+
+    After an update of the extension, a session can see a function whose code it has not loaded.
+    """
     return _UNDEFINED_FUNCTION in (sqlstate(error), sqlstate(error.__cause__ or error))
 
 

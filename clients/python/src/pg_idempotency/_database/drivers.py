@@ -67,11 +67,12 @@ class Driver(_Base):
 
     @contextmanager
     def transaction(self, commit: bool | None = None) -> Iterator[None]:
-        """With `commit` None, commits only a transaction that it has begun."""
+        """Runs the block in a transaction, or in a savepoint if one is open. `commit` is as in `once`."""
         with exclusive(self.connection):
             if commit and self.in_block():
                 raise InTransactionError(_IN_BLOCK)
             if commit is False and not self.in_transaction():
+                # Makes the driver begin a transaction implicitly, which the caller will commit.
                 self.execute("SELECT 1")
                 if not self.in_transaction():
                     raise ConfigurationError(_NO_TRANSACTION)
@@ -84,6 +85,7 @@ class Driver(_Base):
         self.connection.commit()
 
     def call(self, call: Call) -> Row:
+        """Runs a call, and translates its errors to the package's classes."""
         with translated(call.schema, call.function):
             return cast(Row, self.send(call))
 
@@ -95,9 +97,11 @@ class Driver(_Base):
         return bool(self.call(call)[0])
 
     def accepted(self) -> None:
+        """Checks that the callback of `consume` has left the transaction usable."""
         self.execute("SELECT 1")  # Fails if the callback caught a database error; COMMIT would roll back silently.
 
     def commit(self, call: Call) -> Row:
+        """Runs one call in its own transaction, or in a savepoint if one is open."""
         with exclusive(self.connection) if self.autocommits() else self.transaction():
             return self.call(call)
 
@@ -111,6 +115,7 @@ class AsyncDriver(_Base):
 
     @asynccontextmanager
     async def transaction(self, commit: bool | None = None) -> AsyncIterator[None]:
+        """The asynchronous version of `Driver.transaction`."""
         with exclusive(self.connection):
             if commit and self.in_block():
                 raise InTransactionError(_IN_BLOCK)
@@ -128,6 +133,7 @@ class AsyncDriver(_Base):
             return cast(Row, await self.execute(*call.render(self.placeholder())))
 
     async def commit(self, call: Call) -> Row:
+        """Runs one call in its own transaction, or in a savepoint if one is open."""
         if self.autocommits():
             with exclusive(self.connection):
                 return await self.call(call)
@@ -189,6 +195,7 @@ class Psycopg2(Driver):
         self.execute("RELEASE pg_idempotency")
 
     def accept(self, call: Call) -> bool:
+        """Calls accept_message, and opens a cursor that makes COMMIT fail until `accepted` closes it."""
         # psycopg2 cannot intercept the callback's commit(). COMMIT runs the query of this cursor, and so fails.
         self.cursor = f"pg_idempotency_{depth(self.connection)}"
         query = "SELECT ('the callback of consume() must not commit ' || pg_catalog.random())::integer"
@@ -239,6 +246,7 @@ class Django(Driver):
         return bool(self.blocks())
 
     def blocks(self) -> list[Any]:
+        """Returns the open atomic blocks, except those of a TestCase."""
         # Django makes the same exception for atomic(durable=True).
         return [block for block in self.connection.atomic_blocks if not is_block_of_test(block)]
 
@@ -275,6 +283,7 @@ class _SqlAlchemyBase(_Base):
         return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"
 
     def in_transaction(self) -> bool:
+        """Also true if the session has joined a request's transaction, or is bound to a connection that has one."""
         bind = self.bind()
         if hasattr(self.connection, "get_bind") and JOINED in self.connection.info:
             return True
@@ -322,12 +331,12 @@ class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
 
 
 def is_instance(value: object, module: str, name: str) -> bool:
-    """Does not import the module."""
+    """Like isinstance(), but without importing the module, which may not be installed."""
     return isinstance(value, getattr(sys.modules.get(module), name, ()))
 
 
 def is_postgresql_dialect(dialect: object) -> bool:
-    """Includes derived SQLAlchemy dialects, which can have another name."""
+    """Whether a SQLAlchemy dialect is PostgreSQL's or derives from it, perhaps under another name."""
     return is_instance(dialect, "sqlalchemy.dialects.postgresql.base", "PGDialect")
 
 

@@ -18,7 +18,7 @@ _lock = threading.Lock()
 
 @contextmanager
 def exclusive(connection: object) -> Iterator[None]:
-    """Permits nested calls only."""
+    """Marks the connection as in use during the block. Raises `ConfigurationError` for a call that is not nested."""
     call = object()
     with _lock:
         calls = _running.setdefault(id(connection), [])

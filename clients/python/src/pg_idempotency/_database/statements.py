@@ -55,12 +55,15 @@ class Outcome:
 
 
 class Call(NamedTuple):
+    """The statement SELECT columns FROM schema.function(arguments)."""
+
     schema: str
     function: str
     columns: str
     arguments: Sequence[Argument]
 
     def render(self, placeholder: Placeholder) -> tuple[str, tuple[str | None, ...]]:
+        """Returns the statement in a driver's placeholder style, and its values."""
         arguments = ", ".join(argument[0] for argument in self.arguments)
         values = tuple(value for argument in self.arguments for value in argument[1:])
         return _select(self.schema, self.function, self.columns, arguments, placeholder), values
@@ -133,6 +136,7 @@ class Key(NamedTuple):
     scope_setting: str | None = None
 
     def call(self, function: str, columns: str, *arguments: Argument) -> Call:
+        """Builds a call whose first arguments are the scope, operation and key. It also sets `scope_setting`."""
         scope = text(self.scope)
         if self.scope_setting:
             scope = "pg_catalog.set_config(?::text, ?::text, true)", self.scope_setting, self.scope
@@ -142,6 +146,7 @@ class Key(NamedTuple):
         return self.call("reserve_request", OUTCOME, jsonb(request), interval(wait_timeout))
 
     def finish(self, result: Result, *, token: Argument | None = None, columns: str = OUTCOME) -> Call:
+        """Builds the call that stores a result: for an attempt if there is a fencing token, else for a reservation."""
         verb = "refuse" if result.refused else "complete"
         if token:
             return self.call(f"{verb}_attempt", columns, token, *_stored(result))

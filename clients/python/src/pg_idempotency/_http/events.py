@@ -81,18 +81,22 @@ class Report:
         return self._unsent.locked()
 
     def note_replay(self, response: Response) -> None:
+        """Sets the outcome for a stored response."""
         # A response that must not or cannot be stored is replaced by a stored error.
         is_gone = response.status == GoneError.http_status and GoneError.reason.encode() in response.body
         self.outcome = "gone" if is_gone else "replayed"
 
     def note_error(self, error: Exception) -> None:
-        """For an error before the handler."""
+        """Sets the outcome for an error that occurred before the handler, if the package knows the error."""
         if known := classify(error):
             self.outcome = _BY_ERROR.get(type(known), "failed" if is_server_error(known.http_status) else "rejected")
 
     @contextmanager
     def sending_errors(self) -> Iterator[None]:
-        """Encloses work before the handler. Another error than the package's is left to `end`, which has its status."""
+        """Sends the report if the block, which precedes the handler, raises an error.
+
+        An application's error before the reservation is left to `end`, because its outcome depends on the status.
+        """
         try:
             yield
         except Exception as error:
@@ -106,6 +110,7 @@ class Report:
         self.send("failed" if is_server_error(status) and self.outcome in ("freed", "rejected") else None)
 
     def send(self, outcome: OutcomeName | None = None) -> None:
+        """Calls `on_outcome`, unless the report has already been sent. Its exceptions are only logged."""
         if not self._unsent.acquire(blocking=False) or self._callback is None:
             return
         scope, key = (self.key.scope, self.key.key) if self.key else (None, None)

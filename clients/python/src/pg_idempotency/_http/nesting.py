@@ -14,7 +14,9 @@ _NOT_COMPARED = ("key_from", "is_failure", "on_outcome", "attempt_pool", "exempt
 
 
 def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool) -> None:
-    """Call this before the handler runs. `route_name` must not contain request data.
+    """Compares the options of an adapter with those of the adapter around it.
+
+    Call this before the handler runs. `route_name` must not contain request data.
 
     If the outer adapter `holds_key`, an essential difference raises `ConfigurationError`, and the caller must roll
     back or release the attempt. Every other difference is logged once.
@@ -37,7 +39,7 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
 
 
 def check_exemption(route_name: str, *, holds_key: bool) -> None:
-    """Call this if an adapter exempts the request. If an outer one `holds_key`, the caller must give the key up."""
+    """Rejects the exemption of a request whose key an outer adapter holds. The caller must then give the key up."""
     if holds_key:
         raise setup_error(
             f"{route_name}: the route's adapter runs inside another adapter, which would protect a request that "
@@ -48,9 +50,9 @@ def check_exemption(route_name: str, *, holds_key: bool) -> None:
 
 
 def check_same_transaction(outer: object, inner: object, route_name: str) -> None:
-    """For transaction mode. The arguments are the adapters' sessions or connections, and the outer one holds the key.
+    """Rejects nested adapters in transaction mode whose sessions or connections differ.
 
-    The handler writes through the inner one, so a retry after a rollback would repeat its writes.
+    The outer one holds the key and the handler writes through the inner one, so a retry could repeat the writes.
     """
     if outer is not inner:
         raise setup_error(
@@ -61,6 +63,7 @@ def check_same_transaction(outer: object, inner: object, route_name: str) -> Non
 
 
 def _differences(outer: Route, inner: Route) -> list[str]:
+    """Returns the names of the inner adapter's options that the outer adapter would ignore."""
     names = [each.name for each in fields(Route) if each.name not in _NOT_COMPARED]
     differing = [name for name in names if _value(outer, name) != _value(inner, name)]
     # A key that the outer adapter holds satisfies the inner one, unless that reads its key from elsewhere.
@@ -73,6 +76,7 @@ def _key_source(route: Route) -> object:
 
 
 def _value(route: Route, name: str) -> object:
+    """Returns an option's value, normalized for comparison."""
     value = getattr(route, name)
     if name == "mode":
         return value or "transaction"

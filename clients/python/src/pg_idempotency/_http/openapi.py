@@ -21,7 +21,7 @@ def header(required: bool, name: str = "Idempotency-Key") -> dict[str, Any]:
 
 
 def error_responses(name: str | None = "Idempotency-Key", mode: str | None = None) -> dict[int, dict[str, Any]]:
-    """`name` is the header, or None if the key comes from elsewhere."""
+    """Returns the OpenAPI responses by status. `name` is the header, or None if the key comes from elsewhere."""
     descriptions = {status: text.format(name or "idempotency key") for status, text in _ERRORS.items()}
     if name:
         descriptions[400] = _ERRORS[400].format(f"{name} header")

@@ -14,7 +14,7 @@ from .._support.option_forms import (
     FLAG,
     FUNCTION,
     MAX_LEASE,
-    Validator,
+    Rule,
     duration,
     is_harmless_flag,
     is_text,
@@ -28,8 +28,8 @@ from .options import UnusedTransaction
 from .stored import HEADER_NAME
 
 
-def _one_of(literal: object) -> Validator:
-    return Validator(" or ".join(map(repr, get_args(literal))), lambda value: value in get_args(literal))
+def _one_of(literal: object) -> Rule:
+    return Rule(" or ".join(map(repr, get_args(literal))), lambda value: value in get_args(literal))
 
 
 def _matches(pattern: str | re.Pattern[str], value: Any) -> bool:
@@ -43,10 +43,8 @@ def _is_secret(value: object) -> bool:
 
 
 _STRICT_FLAG = FLAG._replace(tolerates=is_harmless_flag)
-_CALLBACK = optional(
-    Validator("a synchronous function", lambda value: callable(value) and not iscoroutinefunction(value))
-)
-_SIZE = Validator(
+_CALLBACK = optional(Rule("a synchronous function", lambda value: callable(value) and not iscoroutinefunction(value)))
+_SIZE = Rule(
     "a number of bytes, at least 0",
     lambda value: number(value) >= 0 and not isinstance(value, bool),
     lambda value: isinstance(value, bool),
@@ -57,7 +55,7 @@ _WAIT = CORE["wait_timeout"]
 ROUTE = {
     "mode": optional(_one_of(Mode)),
     # No client sends a header by its WSGI name, so every request would run unprotected.
-    "key_header": Validator(
+    "key_header": Rule(
         "a header's name as the client sends it, with hyphens and without 'HTTP_', such as 'Idempotency-Key'",
         lambda value: _matches(HEADER_NAME, value) and "_" not in value,
         lambda value: _matches(HEADER_NAME, value) and not value.upper().startswith("HTTP_"),
@@ -67,12 +65,12 @@ ROUTE = {
     "on_outcome": _CALLBACK,
     "store_body": _STRICT_FLAG,
     # None is also what os.environ.get() returns for a missing variable.
-    "fingerprint_secret": Validator(
+    "fingerprint_secret": Rule(
         "non-empty bytes or valid Unicode text (check its environment variable, or omit the option for plain digests)",
         _is_secret,
     ),
     # The database's error for an invalid operation would reach the client as 400.
-    "operation": Validator(
+    "operation": Rule(
         "a lowercase name and a version, such as 'orders:v1', of at most 255 characters",
         lambda value: _matches(r"[a-z0-9][a-z0-9_.-]*:v[0-9]+", value) and len(value) <= 255,
     ),
@@ -88,7 +86,7 @@ ROUTE = {
     "response_timeout": duration("above 0", lambda time: time > 0),
     "schema": CORE["schema"],
     "scope_setting": optional(
-        Validator(
+        Rule(
             "the name of a PostgreSQL setting, such as 'app.tenant_id'",
             lambda value: _matches(r".+\..+|role|search_path|application_name", value),
             lambda value: is_text(value) or not value,
@@ -103,7 +101,7 @@ ROUTE = {
     "lease": duration("from 0.001 seconds to 30 days", lambda time: 0.001 <= time <= MAX_LEASE),
     "attempt_timeout": duration("finite and at least 0.001", lambda time: 0.001 <= time < math.inf),
     "attempt_pool": optional(
-        Validator(
+        Rule(
             "a SQLAlchemy Engine, or in FastAPI an AsyncEngine",
             lambda value: is_instance(getattr(value, "sync_engine", value), "sqlalchemy", "Engine"),
         )
@@ -119,9 +117,9 @@ _ONLY_IN: dict[str, Mode] = {
     "attempt_pool": "attempt",
 }
 ARGUMENTS = {
-    "scope": Validator("a function that returns the user or tenant that the key belongs to", callable),
-    "session": optional(Validator("a function that provides the session, or a scoped_session", callable)),
-    "using": Validator("the alias of a database in DATABASES", is_text),
+    "scope": Rule("a function that returns the user or tenant that the key belongs to", callable),
+    "session": optional(Rule("a function that provides the session, or a scoped_session", callable)),
+    "using": Rule("the alias of a database in DATABASES", is_text),
 }
 _MISPLACED = {
     "exempt": "it is an argument of the call that protects a whole application, so pass it only there",
@@ -142,7 +140,7 @@ def check_options(options: Mapping[str, Any]) -> None:
     """Checks shared defaults. A route can choose another mode, so it checks the options of one mode itself."""
     for name, value in options.items():
         if name not in _ONLY_IN or _ONLY_IN[name] == options.get("mode"):
-            _validator(name).read(name, value, ConfigurationError)
+            _rule(name).read(name, value, ConfigurationError)
 
 
 def plain_options(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -150,15 +148,16 @@ def plain_options(options: Mapping[str, Any]) -> dict[str, Any]:
     mode = ROUTE["mode"].read("mode", options.get("mode"), ConfigurationError) or "transaction"
     plain = {}
     for name, value in options.items():
-        validator = _validator(name)
-        if _ONLY_IN.get(name, mode) == mode or validator.accepts(value):
-            plain[name] = validator.read(name, value, ConfigurationError)
+        rule = _rule(name)
+        if _ONLY_IN.get(name, mode) == mode or rule.accepts(value):
+            plain[name] = rule.read(name, value, ConfigurationError)
         else:
-            warn_once(f"{validator.message(name, value)}; {mode} mode ignores it", "an-option-is-rejected")
+            warn_once(f"{rule.message(name, value)}; {mode} mode ignores it", "an-option-is-rejected")
     return plain
 
 
-def _validator(name: str) -> Validator:
+def _rule(name: str) -> Rule:
+    """Returns an option's rule. For an unknown name, raises an error that suggests the right one."""
     if name in ROUTE:
         return ROUTE[name]
     similar = get_close_matches(re.sub("(?<=[a-z])(?=[A-Z])", "_", name).lower(), [*ROUTE, *_MISPLACED], 1)

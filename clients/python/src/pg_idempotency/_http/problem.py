@@ -59,6 +59,7 @@ def _response(status: int, reason: str, detail: str, *headers: tuple[str, str]) 
 
 
 def _differing_parts(paths: list[str]) -> str:
+    """Returns a suffix for the message of a mismatch, such as ": the path and body differ"."""
     parts = [part for part in ("method", "path", "query", "body") if f"/{part}" in paths]
     if len(parts) > 1:
         return f": the {', '.join(parts[:-1])} and {parts[-1]} differ"

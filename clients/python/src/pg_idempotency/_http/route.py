@@ -38,7 +38,7 @@ class Database(Protocol):
 
 @dataclass(frozen=True)
 class Route:
-    """Create it with `declared`, which checks the application's options. Times are in seconds."""
+    """A route's options. Create it with `declared`, which checks the application's options. Times are in seconds."""
 
     mode: Mode | None = None
     key_header: str = "Idempotency-Key"
@@ -83,13 +83,15 @@ class Route:
         return self.key_from(*request) if self.key_from else header(self.key_header)
 
     def applies(self, method: str | None, sent: str | None) -> bool:
+        """Whether the request is a write that has a key or requires one."""
         return method not in SAFE_METHODS and (self.required or sent is not None)
 
     def report(self, sent: str | None) -> Report:
+        """Creates the request's report, which calls `on_outcome` only if the client has sent a key."""
         return Report(None if sent is None else self.on_outcome, self.operation, self.mode or "transaction")
 
     def key(self, scope: object, sent: str | None) -> Key | None:
-        """Returns None if the request is to run unprotected."""
+        """Validates the scope and the client's key. Returns None if the request is to run unprotected."""
         if sent is not None:
             self.check_exempt_result()
         if scope is UNPROTECTED:
@@ -118,7 +120,10 @@ class Route:
         return sent
 
     def supports(self, database: Database, require_postgresql: bool = True) -> bool:
-        """Returns False if the request is to run unprotected. The argument is the framework's setting."""
+        """Whether the database is PostgreSQL. If not, raises an error unless the request may run unprotected.
+
+        `require_postgresql` is the framework's setting. Either it or the route's option can permit that.
+        """
         if database.is_postgresql():
             return True
         if self.require_postgresql and require_postgresql:
@@ -155,7 +160,7 @@ class Route:
         return rule(status).transaction == "commit" and (is_success(status) or not self.rollback_client_errors)
 
     def read_body(self, chunks: Iterable[bytes]) -> bytes:
-        """Applies the limits of transaction mode to a response."""
+        """Collects a response body, within `max_response_bytes` and `response_timeout`."""
         body, deadline = BytesIO(), time.monotonic() + self.response_timeout
         for chunk in chunks:
             self.check_response_size(body.tell() + len(chunk))

@@ -41,6 +41,7 @@ _NOT_STORED = {
 
 
 def _storable(headers: Sequence[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Omits cookies, credentials and the headers that apply to only one transmission."""
     connection = ",".join(value for name, value in headers if name.lower() == "connection")
     omitted = _NOT_STORED | {name.strip() for name in connection.lower().split(",")}
     return [
@@ -92,7 +93,7 @@ class Response(NamedTuple):
 
 
 def replayable(response: object) -> Result:
-    """Checks a response that no framework has produced."""
+    """Validates a response that an operator or a recovery job has built, and returns its stored form."""
     if not isinstance(response, Response) or not isinstance(response.body, bytes):
         raise InvalidArgumentError("response must be a pg_idempotency.http.Response with a body of bytes")
     if not isinstance(response.status, int) or response.status not in FINAL_STATUSES:

@@ -10,7 +10,10 @@ from .._support.log import warn_once
 
 
 def declared(options: Options) -> Route:
-    """Call this directly from the function that the application calls, so that a warning names the right line."""
+    """Checks the options and returns their `Route`. Warns if they name no mode.
+
+    Call this directly from the function that the application calls, so that a warning names the right line.
+    """
     route = Route(**plain_options(options))
     if route.mode is None:
         caller = extract_stack(limit=3)[0]

@@ -1,1 +1,1 @@
-"""What every room uses: the log, and all that depends on the release of a library."""
+"""Helpers for all other subpackages: logging, option checks, and code that depends on a library's release."""

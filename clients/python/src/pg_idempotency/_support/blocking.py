@@ -8,6 +8,7 @@ T = TypeVar("T")
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that never suspends, without an event loop, and returns its result."""
     try:
         coroutine.send(None)
     except StopIteration as stop:
@@ -21,7 +22,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 async def resolved(result: Any) -> Any:
-    """Takes the result of a method of either kind of connection."""
+    """Awaits the result of an asynchronous driver, and returns that of a synchronous driver unchanged."""
     return await result if isinstance(result, Awaitable) else result
 
 

@@ -21,8 +21,12 @@ _INDEFINITELY = 10**9
 _INTERVAL_SETTINGS = "retention", "tombstone_retention", "retry_window", "wait_timeout", "lease", "repeatable_for"
 
 
-class Validator(NamedTuple):
-    """The values of an option. `convert` gives the plain form of a value that is accepted or tolerated."""
+class Rule(NamedTuple):
+    """The rule for one option.
+
+    `accepts` selects the valid values, which `expected` describes. `tolerates` selects wrong values that only cause a
+    warning. `convert` normalizes a value of either kind.
+    """
 
     expected: str
     accepts: Callable[[Any], object]
@@ -34,7 +38,10 @@ class Validator(NamedTuple):
         return f"{name} must be {self.expected}, but {given}"
 
     def read(self, name: str, value: object, error: type[Exception] | None = None) -> Any:
-        """By default, a number that is out of range raises the same error as in the database."""
+        """Returns the converted value. Warns if it is only tolerated, and raises `error` if it is invalid.
+
+        By default, a number that is out of range raises the same error as in the database.
+        """
         if self.accepts(value):
             return self.convert(value)
         message = self.message(name, value)
@@ -47,7 +54,7 @@ class Validator(NamedTuple):
 
 
 def number(value: Any) -> float:
-    """Returns NaN for another type, so that every comparison is false."""
+    """Converts a number to int or float. Returns NaN for another type, so that every comparison is false."""
     if isinstance(value, Integral):
         return int(value)
     return float(value) if isinstance(value, Real | Decimal) else math.nan
@@ -57,8 +64,9 @@ def seconds(value: object) -> float:
     return value.total_seconds() if isinstance(value, timedelta) else number(value)
 
 
-def duration(limits: str, within: Callable[[float], bool]) -> Validator:
-    return Validator(
+def duration(limits: str, within: Callable[[float], bool]) -> Rule:
+    """Returns the rule of a time whose seconds satisfy `within`. A Boolean in that range only causes a warning."""
+    return Rule(
         f"a timedelta or a number of seconds, {limits}",
         lambda value: within(seconds(value)) and not isinstance(value, bool),
         lambda value: within(seconds(value)),
@@ -66,12 +74,12 @@ def duration(limits: str, within: Callable[[float], bool]) -> Validator:
     )
 
 
-def optional(validator: Validator) -> Validator:
-    return Validator(
-        f"None or {validator.expected}",
-        lambda value: value is None or validator.accepts(value),
-        validator.tolerates,
-        lambda value: None if value is None else validator.convert(value),
+def optional(rule: Rule) -> Rule:
+    return Rule(
+        f"None or {rule.expected}",
+        lambda value: value is None or rule.accepts(value),
+        rule.tolerates,
+        lambda value: None if value is None else rule.convert(value),
     )
 
 
@@ -80,18 +88,18 @@ def is_text(value: object) -> bool:
 
 
 def is_harmless_flag(value: object) -> bool:
-    """For an option that does harm if it is true by mistake, as it is for the string "false"."""
+    """Whether bool(value) is what the caller meant. It is not for the string "false", for example."""
     return not value or str(value).lower() in ("true", "t", "yes", "y", "on", "1")
 
 
-FLAG = Validator("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
-FUNCTION = Validator("a function", callable)
+FLAG = Rule("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
+FUNCTION = Rule("a function", callable)
 _TIME = duration("at least 0", lambda time: time >= 0)
 
 CORE = {
-    "schema": Validator("the name of a schema, such as 'idempotency'", is_text),
+    "schema": Rule("the name of a schema, such as 'idempotency'", is_text),
     # Only False itself selects a savepoint. With 0, a call outside a transaction commits.
-    "commit": Validator(
+    "commit": Rule(
         "True, False or None",
         lambda value: isinstance(value, bool | None),
         is_harmless_flag,
@@ -102,7 +110,7 @@ CORE = {
     "record": optional(FUNCTION._replace(tolerates=lambda value: not value, convert=lambda value: value or None)),
     "older_than": duration("finite and at least 0", lambda time: 0 <= time < math.inf),
     "attempt_timeout": duration("finite and above 0", lambda time: 0 < time < math.inf),
-    "batch_size": Validator(
+    "batch_size": Rule(
         "an integer from 1 to 2147483647",
         lambda value: isinstance(value, Integral) and 1 <= number(value) < 2**31,
         convert=int,
@@ -114,11 +122,11 @@ CORE = {
             convert=lambda value: None if math.isnan(seconds(value)) else max(seconds(value), 0),
         )
     ),
-    "retention": optional(Validator("a timedelta", lambda value: isinstance(value, timedelta))),
+    "retention": optional(Rule("a timedelta", lambda value: isinstance(value, timedelta))),
 }
 # The database reads an interval without a unit as seconds, and drivers do not show its warning.
 _INTERVAL = optional(
-    Validator(
+    Rule(
         "a timedelta, or a string with a unit such as '7 days'",
         lambda value: isinstance(value, timedelta) or (isinstance(value, str) and re.search(r"[^-+.\d\s]|^0$", value)),
     )

@@ -52,7 +52,10 @@ def check_private_names(framework: str, mode: str | None) -> None:
 
 @cache
 def _missing(entry: str) -> list[str]:
-    """An attribute of instances counts as present if a method refers to it. Creating an instance has side effects."""
+    """Returns the names in an entry of `NEEDED` or `OPTIONAL` that the installed library lacks.
+
+    An attribute of instances counts as present if a method refers to it. Creating an instance has side effects.
+    """
     path, *names = entry.split()
     module, _, class_name = path.partition(":")
     try:
@@ -101,7 +104,7 @@ def redirect_bind(transaction: Any, bind: object, connection: object) -> None:
 
 
 def max_overflow(pool: object) -> int:
-    """Is negative if the pool has no limit."""
+    """Returns how many connections a pool may open beyond its size, or a negative number if there is no limit."""
     return getattr(pool, "_max_overflow", -1)
 
 
@@ -128,7 +131,10 @@ def has_cached_data(request: object) -> bool:
 
 
 def route_dependant(scope: Any) -> Any:
-    """Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route."""
+    """Returns the dependency tree of the request's route.
+
+    Includes the dependencies of enclosing routers. Older releases of FastAPI copy those into the route.
+    """
     route, included = scope["route"], _effective_route_finder()(scope)
     return (included if included and included.original_route is route else route).dependant
 
@@ -139,6 +145,7 @@ def dependency_cache_key(dependant: object) -> object:
 
 @cache
 def _effective_route_finder() -> Any:
+    """Returns FastAPI's function from an ASGI scope to the route as included, or a stub in older releases."""
     from fastapi import routing
 
     if hasattr(routing, "iter_route_contexts") or hasattr(routing, "_IncludedRouter"):
@@ -148,6 +155,7 @@ def _effective_route_finder() -> Any:
 
 @cache
 def _cache_key_finder() -> Any:
+    """Returns a function that gives the key under which this release of FastAPI caches a dependency's value."""
     from fastapi.dependencies import models
 
     if not _missing("fastapi.dependencies.models:Dependant cache_key"):

@@ -6,7 +6,10 @@ from collections.abc import Callable
 
 
 def lenient_signature(function: Callable[..., object]) -> inspect.Signature:
-    """Accepts an annotation that is imported under TYPE_CHECKING, which Python 3.14 would otherwise evaluate."""
+    """Returns the function's signature.
+
+    Accepts an annotation that is imported under TYPE_CHECKING, which Python 3.14 would otherwise evaluate.
+    """
     if sys.version_info >= (3, 14):
         from annotationlib import Format
 

@@ -45,7 +45,7 @@ def too_old(module: str, minimum: str | None = None) -> str | None:
 
 @cache
 def _installed(name: str) -> str | None:
-    """A bundled application may have no metadata."""
+    """Returns a distribution's version, or None without metadata, as in a bundled application."""
     for distribution in (name, f"{name}-binary"):
         try:
             return metadata.version(distribution)

@@ -1,4 +1,8 @@
-"""Callbacks that wait for the real COMMIT of a SQLAlchemy session."""
+"""Callbacks that wait for the real COMMIT of a SQLAlchemy session.
+
+With a key, SQLAlchemy's own event after_commit fires when only a savepoint has been released. A job that it enqueued
+could start before the rows are visible, or although they are rolled back later.
+"""
 
 from collections.abc import Callable
 from inspect import isawaitable
@@ -44,6 +48,7 @@ def defer_callbacks(session: Session, ended: SessionTransaction) -> None:
 
 
 def run_callbacks(callbacks: list[Callback]) -> None:
+    """Runs and removes each callback. Errors are only logged, because the work has committed."""
     while callbacks:
         try:
             if isawaitable(result := callbacks.pop(0)()):
@@ -53,7 +58,10 @@ def run_callbacks(callbacks: list[Callback]) -> None:
 
 
 class _Pending:
-    """Each callback is paired with the savepoint whose rollback discards it, if any."""
+    """The waiting callbacks of one session.
+
+    Each callback is paired with the savepoint whose rollback discards it, if any.
+    """
 
     def __init__(self, session: Session) -> None:
         self.callbacks: list[tuple[SessionTransaction | None, Callback]] = []
@@ -65,6 +73,10 @@ class _Pending:
         self.committed = session.get_nested_transaction() or session.get_transaction()
 
     def end(self, session: Session, transaction: Any) -> None:
+        """Handles the callbacks of a transaction or savepoint that has ended. A rollback discards them.
+
+        A released savepoint passes them to its parent. A commit runs them, or defers them in a protected request.
+        """
         committed = transaction is self.committed
         if transaction.nested:
             parent = session.get_nested_transaction()

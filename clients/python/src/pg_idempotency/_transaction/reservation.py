@@ -41,12 +41,14 @@ class Reservation(ABC):
         assert report.key
         self.route, self.report, self.key, self.name = route, report, report.key, name
         self.is_open = self.raised = False
+        """Whether the transaction is open, and whether the handler has raised an exception."""
         self.is_settled = False
-        """The rules have been followed for the response, whether they commit or roll back."""
+        """The transaction's outcome is known to agree with the response, so `check_status` has nothing to check."""
         self.lost_writes = False
         """A rollback has discarded writes that would have been committed without a key."""
         self._discarded_writes = False
         self._failure: tuple[Response, bool] | None = None
+        """Caches the argument and the result of `has_failed`."""
 
     @abstractmethod
     def close(self) -> None:
@@ -60,13 +62,14 @@ class Reservation(ABC):
         """Rolls back a transaction that the handler has left open."""
 
     def reserve(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
-        """Returns the stored response, or None if this transaction has reserved the key."""
+        """Reserves the key and returns None, or returns the stored response if the key has one."""
         self.guard.route_name, self.report.outcome = self.name, "failed"
         call = self.key.reserve(self.route.stored_fingerprint(request), self.route.wait_timeout)
         try:
             with self.guard.paused():
                 row = self.database.call(call)
             if row[0] == "acquired":
+                # This remains the outcome unless the transaction commits or fails.
                 self.report.outcome = "freed"
                 return None
             self.report.note_replay(replay := self.route.replay(row, accept_encoding))
@@ -76,7 +79,9 @@ class Reservation(ABC):
             raise
 
     def close_unless_written(self, status: int | None) -> None:
-        """Call this when an exception reaches the framework, with its status if that is known.
+        """Rolls back after an exception, unless there are writes that its response could keep.
+
+        Call this when an exception reaches the framework, with its status if that is known.
 
         If the application has committed writes, the response decides about them, since an error handler can still turn
         the exception into a redirect. Otherwise the transaction ends now, so that the error handler runs outside it.
@@ -99,7 +104,7 @@ class Reservation(ABC):
             self.close()
 
     def has_failed(self, response: Response) -> bool:
-        """Calls `is_failure` only once for a response."""
+        """Whether the response counts as a server error, which is then reported. Calls `is_failure` only once."""
         if not self._failure or self._failure[0] is not response:
             self._failure = response, self.route.has_failed(response)
         if self._failure[1] and self.report.outcome == "freed":
@@ -107,6 +112,7 @@ class Reservation(ABC):
         return self._failure[1]
 
     def may_store(self, status: int) -> bool:
+        """Whether a response with this status could commit. `settle` makes the final decision."""
         return (
             is_success(status) or self.route.keep_committed_writes or (self.route.commits(status) and not self.raised)
         )
@@ -116,6 +122,7 @@ class Reservation(ABC):
         self.guard.check()
         try:
             if self.raised and is_success(response.status):
+                # An error handler has turned an exception into a success. Without writes, a retry may run again.
                 if not self._has_writes():
                     self.is_settled = True
                     return False
@@ -133,9 +140,9 @@ class Reservation(ABC):
             return False
 
     def check_status(self, status: int) -> None:
-        """Call this after the transaction has ended, before any response of the application is sent.
+        """Raises an error if the status would report a success whose writes were not committed.
 
-        Raises an error if the response would report a success whose writes were not committed.
+        Call this after the transaction has ended, before any response of the application is sent.
         """
         if self.is_settled or is_server_error(status):
             return
@@ -161,6 +168,7 @@ class Reservation(ABC):
         return self.route.keep_committed_writes and self.guard.is_used and self._has_writes()
 
     def note_discarded_writes(self) -> None:
+        """Records whether the coming rollback discards writes that the handler has committed, for a later warning."""
         # Reading pg_locks is too expensive for every rejected request.
         chosen = self.route.keep_committed_writes or self.route.rollback_client_errors
         if any(self.committed_work()) and not chosen and not has_warned(self._discard_warning()):
@@ -176,6 +184,7 @@ class Reservation(ABC):
             ) from error
 
     def _store(self, response: Response) -> bool:
+        """Stores the response with the key, without committing. Returns False if its status is transient."""
         try:
             result = self.route.to_store(response)
             with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
@@ -195,6 +204,7 @@ class Reservation(ABC):
         self.database.call(Call("pg_catalog", "set_config", "1", (("'role'",), text(role), ("true",))))
 
     def _has_writes(self) -> bool:
+        """Asks the server whether the transaction has written to a table of the application."""
         with self.guard.paused():
             return bool(self.database.execute(_HAS_WRITES)[0])
 
@@ -205,6 +215,7 @@ class Reservation(ABC):
         )
 
     def _report_unused_transaction(self) -> None:
+        """Applies the option `unused_transaction` to a handler that succeeded without an observed statement."""
         message = (
             f"{self.name}: the handler succeeded without using the request's transaction, so a retry can repeat "
             'writes on other connections; use that transaction or mode="attempt", or pass unused_transaction="ignore"'

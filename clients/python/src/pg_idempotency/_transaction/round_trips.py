@@ -24,7 +24,10 @@ _requests: dict[Connection, "RequestConnection"] = {}
 
 
 class RequestConnection(SqlAlchemy):
-    """The first call must be the reservation. Call `detach` before the connection is used for anything else."""
+    """The driver for a request's connection, which sends BEGIN, the reservation and SAVEPOINT together.
+
+    The first call must be the reservation. Call `detach` before the connection is used for anything else.
+    """
 
     def __init__(self, connection: Connection, guard: Guard, *, is_private: bool) -> None:
         """`is_private` says that the handler can reach the connection only after its session has begun a savepoint."""
@@ -41,6 +44,7 @@ class RequestConnection(SqlAlchemy):
         _requests.pop(self.connection, None)
 
     def send(self, call: Call) -> Any:
+        """Runs a call through SQLAlchemy. `replaces` may intercept the first one, and leaves its result in `_row`."""
         self._reserving, self._is_first, self._row = call if self._is_first else None, False, None
         try:
             return super().send(call) or self._row
@@ -55,7 +59,11 @@ class RequestConnection(SqlAlchemy):
                 self._run(("ROLLBACK", ()))
 
     def replaces(self, sql: str, values: Any) -> bool:
-        """Returns True if the driver need not execute the statement."""
+        """Intercepts a statement, and returns True if the driver need not execute it.
+
+        It sends the reservation in a pipeline with the session's first SAVEPOINT. It then skips that SAVEPOINT when the
+        session asks for it, and also its RELEASE where that is safe.
+        """
         has_savepoint, self._has_savepoint = self._has_savepoint, False
         if sql == _SAVEPOINT:
             return has_savepoint
@@ -76,6 +84,7 @@ class RequestConnection(SqlAlchemy):
         return False
 
     def _run(self, *statements: pipeline.Statement) -> Row | None:
+        """Sends the statements in one round trip, and returns the first row."""
         batch = pipeline.Batch(self.guard.driver_connection, *statements)
         if self.connection.dialect.is_async:
             row: Row | None = self.connection.connection.dbapi_connection.run_async(lambda _: batch.run_async())
@@ -85,7 +94,10 @@ class RequestConnection(SqlAlchemy):
 
 @event.listens_for(Engine, "before_execute", retval=True)
 def _avoid_compiling(connection: Connection, clause: Any, many: object, values: object, _options: object) -> object:
-    """SQLAlchemy does not cache its savepoint statements, and compiling them takes a twentieth of a request's time."""
+    """Replaces the first SAVEPOINT and its RELEASE with equivalent text clauses, which SQLAlchemy caches.
+
+    SQLAlchemy does not cache its savepoint statements, and compiling them takes a twentieth of a request's time.
+    """
     if type(clause) in _CACHEABLE and connection in _requests and clause.ident == _NAME:
         clause = _CACHEABLE[type(clause)]
     return clause, many, values
@@ -93,5 +105,6 @@ def _avoid_compiling(connection: Connection, clause: Any, many: object, values: 
 
 @event.listens_for(Engine, "do_execute")
 def _execute(_cursor: object, sql: str, values: object, context: Any) -> bool:
+    """Offers a statement to the connection's `RequestConnection`. True makes SQLAlchemy skip the driver's execute()."""
     request = _requests.get(context.root_connection) if context else None
     return request is not None and request.replaces(sql, values)

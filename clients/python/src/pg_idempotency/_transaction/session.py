@@ -27,6 +27,7 @@ from .session_objects import commit_without_expiring, has_unflushed
 from .stalls import check_gevent
 
 _handling: ContextVar[object] = ContextVar("pg_idempotency_handling", default=None)
+"""The `_token` of the reservation whose exception the current context is handling."""
 
 
 class SessionReservation(Reservation):
@@ -48,7 +49,7 @@ class SessionReservation(Reservation):
         current = session.get_transaction()
         self.block = current if joins_block and current and current.origin is SessionTransactionOrigin.BEGIN else None
         self.owns_transaction = False
-        """Otherwise, the application commits the transaction."""
+        """Whether this object sends COMMIT. Otherwise, the application commits an enclosing transaction."""
         self.is_stored = False
         self.committing_thread: Thread | None = None
         """The thread of the application's latest commit that only released a savepoint."""
@@ -59,17 +60,18 @@ class SessionReservation(Reservation):
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
         self._committed, self._token = Work(), object()
         self.held: Response | None = None
+        """The response that waits for `conclude`."""
         self._unsaved: SessionTransaction | None = None
         """The transaction whose writes the handler has not committed."""
         # In that mode, the session leaves its flushed work in a transaction that the application has begun.
         self._flush_suffices = session.join_transaction_mode != "create_savepoint"
 
     def can_end_in_this_thread(self) -> bool:
-        """Whether ending the transaction waits for no lock that the application's commit here would not have needed."""
+        """Whether the handler has committed everything in this thread, so that COMMIT here needs no further locks."""
         return self.is_open and self.committing_thread is current_thread() and not has_unflushed(self.session)
 
     def begin(self, request: dict[str, str], accept_encoding: str | None) -> Response | None:
-        """Returns the stored response, or None if the key is now reserved."""
+        """Begins or joins a transaction, and reserves the key. Returns the stored response if the key has one."""
         self.guard.check()  # The request may have been canceled while this call waited for a thread.
         self.is_open = True
         try:
@@ -110,12 +112,12 @@ class SessionReservation(Reservation):
         return None
 
     def note_exception(self) -> None:
-        """Call this in the context that will handle the exception. Threads that the handler has started lack it."""
+        """Records an exception, and identifies the current context, but not the handler's threads, as handling it."""
         self.raised = True
         _handling.set(self._token)
 
     def fail(self, error: Exception, status: int | None) -> None:
-        """Call this when an exception reaches the framework, with its status if that is known."""
+        """Rolls back after an exception, unless its response could keep writes. `status` is None if not yet known."""
         if not self.is_open:
             return
         status = status or (500 if isinstance(error, SQLAlchemyError) else None)
@@ -137,7 +139,7 @@ class SessionReservation(Reservation):
                 )
             if status or not has_unflushed(self.session):  # The application's clean-up may yet commit those changes.
                 self.close_unless_written(status)
-        self.guard.blocks_late_sql = True
+        self.guard.blocks_sql = True
 
     def finish(self, response: Response, *, expects_work: bool = False) -> None:
         """Stores the response and commits, if the rules allow it.
@@ -211,6 +213,7 @@ class SessionReservation(Reservation):
         self.session.rollback()
 
     def _detach(self) -> None:
+        """Marks the reservation as closed, and stops watching the connection."""
         self.is_open, self.lost_writes = False, self.owns_transaction and any(self._committed)
         self.guard.detach()
 
@@ -228,6 +231,7 @@ class SessionReservation(Reservation):
                 self.guard.restart(self.database.execute)
 
     def _note_commit(self, session: Session) -> None:
+        """Listens to the session's commits, and counts the work so far as committed. Ignores begin_nested()."""
         if not session.get_nested_transaction():
             self._committed = self.guard.work
             self.committing_thread = current_thread() if self.owns_transaction else None
@@ -236,7 +240,7 @@ class SessionReservation(Reservation):
                 self._unsaved = None
 
     def _yield_to_application(self, is_rollback: bool) -> bool:
-        """After an exception, the application's clean-up and error handlers behave as they do without a key."""
+        """Whether to permit a rollback, or else a write on a second connection, by clean-up or an error handler."""
         if is_rollback and (self.raised or self.held):
             self.guard.is_watching = False
             return True
@@ -247,6 +251,7 @@ class SessionReservation(Reservation):
         return True
 
     def _finish(self, response: Response, expects_work: bool) -> None:
+        """Commits now, or holds the response if the application's clean-up may still write or commit."""
         session, status = self.session, response.status
         has_pending = has_unflushed(session)
         has_written = has_pending or self.guard.work.writes > self._committed.writes
@@ -255,10 +260,12 @@ class SessionReservation(Reservation):
             return has_written or has_callbacks(session) or self._may_have_written()
 
         if self.block or (not self.owns_transaction and self._flush_suffices and not has_pending and not self.raised):
+            # The work is already part of a transaction that the application commits.
             waits = False
         elif self.route.mode or (self.raised and is_success(status)):
             waits = is_undecided() or (expects_work and isinstance(self.bind, Engine))
         else:
+            # A route without a mode commits the session itself after a success.
             keeps = keeps_writes_after(self.route, status)
             waits = keeps and isinstance(self.bind, Engine) and (expects_work or is_undecided())
             if has_written and is_success(status):
@@ -285,6 +292,7 @@ class SessionReservation(Reservation):
         return self.session.is_active and not self.guard.is_aborted
 
     def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
+        """Listens to the end of the session's transactions, to commit a held response before its connection closes."""
         if transaction.parent or not self.is_open or self.is_stored:
             return
         if self.held and isinstance(self.bind, Connection):
@@ -299,6 +307,7 @@ class SessionReservation(Reservation):
             self.held = response
 
     def _check_unsaved(self, response: Response, cleanup_is_over: bool) -> None:
+        """Rejects a success whose writes the application has not committed. A redirect may discard them on purpose."""
         if not self._unsaved or self.raised or not is_success(response.status):
             return
         # Middleware may yet commit an open session, and the application's transaction would have kept a flush.
@@ -310,6 +319,10 @@ class SessionReservation(Reservation):
             )
 
     def _commit(self, response: Response, *, commits_session: bool) -> None:
+        """Stores the response and commits, if the rules allow it. Otherwise, leaves the rollback to `close`.
+
+        `commits_session` keeps the session's uncommitted work. If the application sends COMMIT, the response is held.
+        """
         self.guard.check()
         if not self.transaction.is_active:
             return
@@ -332,6 +345,7 @@ class SessionReservation(Reservation):
                 self.cleanup.close()  # The session's later work belongs to the application's transaction.
 
     def _note_completion(self) -> None:
+        """Records that the request has committed, which makes its after_commit callbacks due."""
         self.is_settled, self.callbacks, self.report.outcome = True, self._due, "executed"
 
     def _commit_transaction(self) -> None:
@@ -342,6 +356,7 @@ class SessionReservation(Reservation):
             raise
 
     def _confirm_outer_commit(self, response: Response) -> None:
+        """Checks that the application has committed its transaction, which contains the stored response."""
         if self.block and self.block.is_active:  # Middleware has begun it, and would commit after the response.
             self._commit_transaction()
         self.guard.check()
@@ -352,6 +367,7 @@ class SessionReservation(Reservation):
             raise unsupported("the application did not commit the transaction that it had begun for the request")
 
     def _await_durability(self) -> None:
+        """Commits a WAL message, which waits until the response that is about to be replayed is durable."""
         self.database.execute(AWAIT_DURABILITY.inline())
         self.transaction.commit()
         if self.connection.in_transaction():  # A replay makes the application roll back its transaction.
@@ -359,7 +375,7 @@ class SessionReservation(Reservation):
                 other.exec_driver_sql(AWAIT_DURABILITY.inline())
 
     def _end_session_work(self, commits: bool) -> bool:
-        """Handles work that the handler has not committed. Returns False if the session's transaction is aborted."""
+        """Flushes, commits or rolls back the session's remaining work. Returns False if its transaction is aborted."""
         if not self._is_usable():
             return False
         try:

@@ -2,6 +2,9 @@
 
 SQLAlchemy can do that publicly only by changing the session's bind, which applications expect to remain an engine.
 This module therefore uses two private names of SessionTransaction.
+
+It edits `_connections` and replaces `_connection_for_bind`. Otherwise the handler's commit() would try to commit the
+key without a response, and its next statement could run on another connection.
 """
 
 from contextlib import ExitStack, suppress
@@ -20,7 +23,7 @@ _ANY_WRITE = update(table("pg_idempotency"))
 
 
 class Binding:
-    """`cleanup` rolls back `transaction` and restores the session."""
+    """Takes a connection and a transaction for the key. `cleanup` rolls back `transaction` and restores the session."""
 
     connection: Connection
     transaction: Transaction
@@ -40,7 +43,10 @@ class Binding:
             self._begin()
 
     def join(self) -> None:
-        """Call this after the reservation, so that the handler's rollback() cannot undo that."""
+        """Makes the session's current and later transactions savepoints on the connection.
+
+        Call this after the reservation, so that the handler's rollback() cannot undo that.
+        """
         session = self.session
         self.cleanup.enter_context(replaced(session, "join_transaction_mode", "create_savepoint"))
         session.info[JOINED] = True
@@ -60,15 +66,20 @@ class Binding:
         return True
 
     def _enlist(self, current: SessionTransaction, transaction: Transaction, *, closes: bool) -> None:
+        """Makes the session's commit() and rollback() end `transaction`, and with `closes` close the connection."""
         entries, connection = session_connections(current), self.connection
         entries[connection] = entries[connection.engine] = connection, transaction, True, closes
 
     def _redirect(self, _session: Session, transaction: SessionTransaction) -> None:
+        """Makes a new root transaction of the session use the key's connection instead of one from the pool."""
         if transaction.parent is None:
             redirect_bind(transaction, self.bind, self.connection)
 
     def _reject_routing(self) -> None:
-        """Otherwise the key would be reserved on a read replica, and every retry would get 503."""
+        """Rejects a session whose get_bind() sends writes to another engine than its default.
+
+        Otherwise the key would be reserved on a read replica, and every retry would get 503.
+        """
         writer = self.bind
         with suppress(Exception):  # A custom get_bind() may know only the application's tables.
             writer = self.session.get_bind(mapper=None, clause=_ANY_WRITE)
@@ -76,6 +87,7 @@ class Binding:
             raise unsupported(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
 
     def _own(self, connection: Connection) -> None:
+        """Takes responsibility for closing the connection. After a cancellation, it is discarded instead of reused."""
         self.connection = self._ending.enter_context(connection)
 
         @self._ending.callback
@@ -84,7 +96,7 @@ class Binding:
                 connection.invalidate()
 
     def _begin(self) -> None:
-        """Only the application may end a transaction that it has begun on the connection."""
+        """Begins a transaction, or a savepoint in the application's transaction, which only the application may end."""
         connection = self.connection
         self.transaction = connection.begin_nested() if connection.in_transaction() else connection.begin()
         self._ending.callback(self.transaction.close)

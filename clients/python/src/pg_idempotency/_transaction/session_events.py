@@ -15,6 +15,7 @@ _listeners: WeakKeyDictionary[Session, list[tuple[Name, Callable[..., None]]]] =
 
 
 def listen(session: Session, name: Name, listener: Callable[..., None], until: ExitStack) -> None:
+    """Calls `listener` for this session's events, until the stack `until` is closed."""
     listeners = _listeners.setdefault(session, [])
     listeners.append((name, listener))
     until.callback(listeners.remove, (name, listener))

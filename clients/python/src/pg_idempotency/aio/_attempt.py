@@ -54,6 +54,7 @@ async def attempt(
     renewal = asyncio.create_task(_renew(steps, current, stop))
 
     async def after_renewals(step: Callable[..., Awaitable[T]], argument: object) -> T:
+        """Stops the renewals, waits until they no longer use the connection, and runs the step."""
         stop.cancel()
         await asyncio.wait([renewal])
         return await step(argument)
@@ -75,6 +76,7 @@ async def attempt(
 
 
 async def _begin(steps: Run, request: object, wait_timeout: float | None) -> Attempt | Outcome:
+    """Acquires the key. If the caller is canceled meanwhile, releases it again, because the callback will not run."""
     task = asyncio.create_task(steps.begin(request, wait_timeout))
     try:
         return await _uninterrupted(task)

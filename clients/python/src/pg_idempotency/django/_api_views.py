@@ -21,6 +21,7 @@ from ._unprotected import watch_api_view
 
 @cache
 def extend_initial() -> None:
+    """Wraps APIView.initial() once, to apply the URL pattern's adapters to the handler after authentication."""
     from rest_framework.views import APIView
 
     initial = APIView.initial
@@ -50,7 +51,10 @@ def extend_initial() -> None:
 
 
 def _keep_body(request: HttpRequest, route: Route) -> None:
-    """SessionAuthentication or a permission can parse request.data, which would consume the fingerprint's bytes."""
+    """Makes Django cache the body of a request that may have a key.
+
+    SessionAuthentication or a permission can parse request.data, which would consume the fingerprint's bytes.
+    """
     may_have_key = route.key_from or header(request, route.key_header) is not None
     if may_have_key and media_type(request.META.get("CONTENT_TYPE")) != MULTIPART:
         with suppress(RawPostDataException, RequestDataTooBig, ValueError):  # The fingerprint reports these.

@@ -19,7 +19,10 @@ View = Callable[..., Any]
 
 @dataclass
 class Enclosing(ContextDecorator):
-    """Encloses a view. @contextmanager would set an attribute of the view's exception, which can be frozen."""
+    """Lists an adapter on the request while its view runs, so that inner adapters can find it.
+
+    It is a class, because @contextmanager would set an attribute of the view's exception, which can be frozen.
+    """
 
     request: Any
     route: Route
@@ -35,7 +38,7 @@ class Enclosing(ContextDecorator):
 
 
 def note_handled(request: Any) -> None:
-    """The application has decided what to do with this request's key, so the middleware does not warn."""
+    """Records that the application has dealt with this request's key, so that the middleware does not warn."""
     _adapters(request)
 
 
@@ -44,7 +47,10 @@ def is_handled(request: Any) -> bool:
 
 
 def check_enclosing(request: Any, route: Route, using: str, view: View) -> None:
-    """Call this first, and leave its exception to the outer adapter."""
+    """Compares an adapter's options with those of the adapters around it, and fails the request on a conflict.
+
+    Call this first, and leave its exception to the outer adapter.
+    """
     if request.method in SAFE_METHODS:
         return
     adapters = _adapters(request)
@@ -65,7 +71,7 @@ def check_enclosing(request: Any, route: Route, using: str, view: View) -> None:
 
 
 def check_exempt(request: Any, view: View) -> None:
-    """Call this instead of an adapter that exempts the request."""
+    """Fails an exempt request if an outer adapter holds its key."""
     reject = next((each.reject for each in _adapters(request) if each.reject), None)
     try:
         check_exemption(route_name(request), holds_key=reject is not None)
@@ -75,7 +81,10 @@ def check_exempt(request: Any, view: View) -> None:
 
 
 def is_same_handler(outer: View, inner: View, request: Any) -> bool:
-    """False if `inner` is a function that the handler calls, possibly after it has had an effect."""
+    """Whether two adapters decorate the same function.
+
+    False if `inner` is a function that the handler calls, possibly after it has had an effect.
+    """
     method = getattr(getattr(outer, "view_class", None), request.method.lower(), None)
     return _function(inner) in [_function(each) for each in (outer, method) if each]
 

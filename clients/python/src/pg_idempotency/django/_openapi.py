@@ -9,7 +9,10 @@ from .._http.route import SAFE_METHODS, Route
 
 
 def describe(wrapper: Any, route: Route) -> None:
-    """Takes effect only if the view is later registered as an operation."""
+    """Adds the key's header and the error responses to the view's OpenAPI description.
+
+    Takes effect only if the view is later registered as an operation.
+    """
     from ninja.utils import contribute_operation_callback
 
     def extend(operation: Any) -> None:
@@ -32,7 +35,10 @@ def describe(wrapper: Any, route: Route) -> None:
 
 
 def _replaced_parameters(operation: Any) -> list[Any]:
-    """Older releases replace the generated parameters with those in openapi_extra, instead of adding to them."""
+    """Returns the generated parameters that openapi_extra must repeat. A trial merge shows whether there are any.
+
+    Older releases replace the generated parameters with those in openapi_extra, instead of adding to them.
+    """
     from ninja.openapi.schema import OpenAPISchema
 
     schema, merged = OpenAPISchema.__new__(OpenAPISchema), {"list": [1]}

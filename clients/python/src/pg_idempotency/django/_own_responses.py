@@ -13,7 +13,10 @@ def problem_response(problem: Response) -> HttpResponse:
 
 
 def roll_back_request_transactions(*, keep: str | None = None) -> None:
-    """ATOMIC_REQUESTS would commit, because it no longer sees the exception."""
+    """Marks the transactions of ATOMIC_REQUESTS for rollback, except that of the alias `keep`.
+
+    Once an exception has become a response, Django would otherwise commit them.
+    """
     for connection in connections.all(initialized_only=True):
         if connection.alias != keep and connection.settings_dict["ATOMIC_REQUESTS"] and Django(connection).in_block():
             connection.set_rollback(True)

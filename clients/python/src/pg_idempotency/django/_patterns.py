@@ -30,10 +30,8 @@ class Adapter:
         name, route = request.method.lower(), self.route
         if not (handler := write_handler(view, request)):
             return
-        is_unsupported = route.mode != "attempt" and iscoroutinefunction(
-            handler
-        )  # Only a request with a key must fail.
-        if not is_unsupported or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
+        cannot_run = route.mode != "attempt" and iscoroutinefunction(handler)  # Only a request with a key must fail.
+        if not cannot_run or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
             setattr(view, name, self.protect(wraps(handler)(partial(handler))))
 
 
@@ -64,7 +62,10 @@ def write_handler(view: Any, request: Any) -> Any:
 
 
 def attach(adapter: PatternAdapter, patterns: Iterable[URLPattern | URLResolver]) -> list[URLPattern | URLResolver]:
-    """Returns copies, because an application can mount the patterns of one router twice."""
+    """Adds the adapter to URL patterns.
+
+    Returns copies, because an application can mount the patterns of one router twice.
+    """
     copies = [copy(each) for each in patterns] if isinstance(patterns, Iterable) else None
     if copies is None or not all(isinstance(each, URLPattern | URLResolver) for each in copies):
         raise setup_error("patterns must be a list of URL patterns, such as urlpatterns or router.urls")
@@ -74,7 +75,10 @@ def attach(adapter: PatternAdapter, patterns: Iterable[URLPattern | URLResolver]
 
 
 def adapters_of(request: HttpRequest) -> list[PatternAdapter]:
-    """The last entry of `tried` has the matching pattern and the includes that lead to it."""
+    """Returns the adapters of the request's URL pattern, outermost first.
+
+    The last entry of `tried` has the matching pattern and the includes that lead to it.
+    """
     match = request.resolver_match
     patterns = match.tried[-1] if match and match.tried else ()
     return [adapter for pattern in patterns for adapter in getattr(pattern, _ADAPTERS, ())]

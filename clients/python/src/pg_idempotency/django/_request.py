@@ -20,7 +20,7 @@ from ..errors import InvalidArgumentError, RequestTooLargeError, setup_error
 
 
 def request_of(arguments: tuple[Any, ...]) -> Any:
-    """`arguments` are those of a view function or method."""
+    """Finds the request in the arguments of a view function or method."""
     return arguments[0] if hasattr(arguments[0], "META") else arguments[1]
 
 
@@ -85,7 +85,10 @@ def is_from_ninja_test_client(request: HttpRequest) -> bool:
 
 
 def _ninja_test_fingerprint(request: Any, max_request_bytes: int) -> dict[str, str]:
-    """django-ninja's TestClient provides a query and a form only in parsed form, and a body without its media type."""
+    """Returns the fingerprint of a mock request.
+
+    django-ninja's TestClient provides a query and a form only in parsed form, and a body without its media type.
+    """
     if data := force_bytes(request.body):
         check_request_size(len(data), max_request_bytes)
         body = http.body_digest("application/json", data)
@@ -97,6 +100,7 @@ def _ninja_test_fingerprint(request: Any, max_request_bytes: int) -> dict[str, s
 
 
 def _multipart_form(request: Any) -> tuple[Any, Any]:
+    """Returns the fields and files of a multipart request with any method."""
     if request.method == "POST" or hasattr(request, "parser_context") or request.POST or request.FILES:
         return request.POST, request.FILES
     # Django itself parses only POST.

@@ -19,7 +19,10 @@ DECORATED = "_is_idempotent"
 
 
 def has_ignored_key(request: Any, status: int) -> bool:
-    """After an error status, a check may have kept the request from reaching its adapter."""
+    """Whether a request with a key has succeeded without reaching any adapter.
+
+    After an error status, a check may have kept the request from reaching its adapter.
+    """
     if is_handled(request) or not is_success(status) or not (match := vars(request).get("resolver_match")):
         return False
     if is_redirect(status):  # So may a redirect to the login page.
@@ -43,7 +46,10 @@ def warn_unless_exempt(request: Any) -> None:
 
 
 def watch_api_view(view: Any, request: Any) -> None:
-    """For a REST framework view inside a plain function, such as a decorator without functools.wraps."""
+    """Wraps finalize_response to warn if the view has ignored a key.
+
+    For a REST framework view inside a plain function, such as a decorator without functools.wraps.
+    """
     finalize_response = view.finalize_response
 
     def finalize(*args: Any, **kwargs: Any) -> Any:
@@ -56,7 +62,10 @@ def watch_api_view(view: Any, request: Any) -> None:
 
 
 def watching_dispatch(dispatch: Callable[..., Any], view: Any, route: Route) -> Callable[..., Any]:
-    """Only the response shows whether dispatch() has rejected a request, or has done the work itself."""
+    """Wraps dispatch() to warn if a keyed write succeeds without reaching a protected method.
+
+    Only the response shows whether dispatch() has rejected a request, or has done the work itself.
+    """
     request = view.request
     may_have_key = route.required or route.key_from or header(request, route.key_header) is not None
     if request.method in SAFE_METHODS or not may_have_key:

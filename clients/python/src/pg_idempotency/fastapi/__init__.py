@@ -131,6 +131,7 @@ class Idempotency:
 
 
 def _describe(schema: dict[str, Any]) -> dict[str, Any]:
+    """Adds the header's description and the error responses to each OpenAPI operation that has `MARKER`."""
     for path in schema.get("paths", {}).values():
         for method, operation in path.items():
             parameters = operation.get("parameters", []) if isinstance(operation, dict) else []

@@ -1,4 +1,8 @@
-"""Gives an endpoint a dependency that FastAPI calls after all others."""
+"""Gives an endpoint a dependency that FastAPI calls after all others.
+
+A wrapper with one more parameter replaces the endpoint. A dependency in the route's list would run before those of the
+endpoint's parameters, so a replay would skip their permission checks.
+"""
 
 import inspect
 from collections.abc import Callable
@@ -12,7 +16,10 @@ Around = Callable[[Any, Callable[[], Any]], Any]
 
 
 def with_last_dependency(endpoint: Callable[..., Any], depends: object, around: Around | None = None) -> Any:
-    """`around` gets the dependency's value and the handler. For an asynchronous endpoint, it returns an awaitable."""
+    """Returns a wrapper of `endpoint` whose signature has `depends` as its last parameter.
+
+    `around` gets the dependency's value and the handler. For an asynchronous endpoint, it returns an awaitable.
+    """
     try:  # Older releases of FastAPI would look up postponed annotations in the wrapper's module.
         signature = inspect.signature(endpoint, eval_str=True)
     except NameError:

@@ -27,7 +27,10 @@ class Nesting:
 
     @staticmethod
     def of(request: Request) -> "Nesting":
-        """Not kept in the ASGI scope, which an application can reuse for another route."""
+        """Returns the request's state, which the first call creates.
+
+        Not kept in the ASGI scope, which an application can reuse for another route.
+        """
         nesting: Nesting = vars(request).setdefault(__name__, Nesting())
         return nesting
 

@@ -51,7 +51,10 @@ def sent_key(route: Route) -> Callable[..., object]:
 
 
 async def identify(request: Request, max_request_bytes: int) -> dict[str, str]:
-    """The caller's middleware must apply the limit to a body without Content-Length."""
+    """Reads the body, and returns the request's fingerprint.
+
+    The caller's middleware must apply the limit to a body without Content-Length.
+    """
     length = int(request.headers.get("content-length", 0))
     check_request_size(length, max_request_bytes)
     media = media_type(request.headers.get("content-type"))
@@ -73,6 +76,7 @@ async def identify(request: Request, max_request_bytes: int) -> dict[str, str]:
 
 
 async def _body_digest(request: Request, media: str) -> str:
+    """Hashes a body other than a multipart form. A large body is hashed in a thread."""
     try:
         body = await request.body()
     except RuntimeError:
@@ -87,6 +91,7 @@ async def _body_digest(request: Request, media: str) -> str:
 
 
 def _parts(form: FormData) -> Iterator[http.Part]:
+    """Yields the fields and files of a form, and rewinds each file for the handler."""
     for name, value in form.multi_items():
         if isinstance(value, str):
             yield http.Part(name, [value.encode()])
@@ -97,5 +102,6 @@ def _parts(form: FormData) -> Iterator[http.Part]:
 
 
 def is_async(endpoint: Callable[..., Any]) -> bool:
+    """Whether the endpoint is asynchronous, also behind decorators or as a callable object."""
     inner = unwrap(endpoint)
     return any(map(iscoroutinefunction, (endpoint, inner, type(inner).__call__)))

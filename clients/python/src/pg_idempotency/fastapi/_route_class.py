@@ -26,9 +26,13 @@ class _ProtectingRoute(APIRoute):
 def route_class(
     route: Route, build: Callable[[Route], Protection], is_exempt: Callable[[APIRoute], bool] | None
 ) -> type[APIRoute]:
-    """The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request."""
+    """Returns an APIRoute subclass that adds the adapter from `build` to each write route that is not exempt.
+
+    The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request.
+    """
 
     async def exempt(request: Request) -> None:
+        """The dependency of an exempt route. Fails if an outer adapter holds the key nevertheless."""
         try:
             check_exemption(route_name(request.scope), holds_key=bool(Nesting.of(request).holder))
         except ConfigurationError as error:
@@ -36,6 +40,8 @@ def route_class(
             raise
 
     def with_first_dependency(route: Route) -> tuple[Callable[..., Any], Protection]:
+        """Returns a dependency that runs first and registers the route class as the outer adapter, and that adapter."""
+
         async def defer_inner(request: Request) -> None:
             nesting = Nesting.of(request)
             nesting.outermost, nesting.route_class = nesting.outermost or route, route
@@ -49,6 +55,7 @@ def route_class(
 
     class IdempotentRoute(_ProtectingRoute):
         def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
+            """Builds the route once for `exempt` to inspect, and again with the adapter or the exemption."""
             super().__init__(path, endpoint, **options)
             # In older releases, include_router creates each route again, with its dependencies and a longer path.
             is_decided = any(getattr(each, "dependency", None) in first_dependencies for each in self.dependencies)
@@ -66,6 +73,7 @@ def route_class(
 
 
 async def _run_inner(request: Request) -> AsyncIterator[None]:
+    """Runs the route's own adapters, which have waited for that of the route class."""
     async with AsyncExitStack() as stack:
         for inner in Nesting.of(request).deferred:
             await stack.enter_async_context(inner)
@@ -73,7 +81,7 @@ async def _run_inner(request: Request) -> AsyncIterator[None]:
 
 
 def report_uncovered(app: FastAPI) -> None:
-    """Call this when the application starts. It reports nothing unless the application uses a route class."""
+    """Warns at start-up of write routes without an adapter or exemption, if the application uses a route class."""
     routes = list(_api_routes(app.routes, ""))
     if not any(issubclass(kind, _ProtectingRoute) for kind in (app.router.route_class, *(each[0] for each in routes))):
         return

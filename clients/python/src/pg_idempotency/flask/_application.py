@@ -1,4 +1,8 @@
-"""Runs an adapter around every write view of an application or a blueprint."""
+"""Runs an adapter around every write view of an application or a blueprint.
+
+It replaces the application's `dispatch_request`. Decorating the registered views would miss those added later, and a
+before_request function could replay a response before another one has authenticated the request.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -18,6 +22,7 @@ class Adapter(NamedTuple):
 
 
 def enclose(adapter: Adapter) -> None:
+    """Registers the adapter with its application. For a blueprint, that happens when the blueprint is registered."""
     if isinstance(adapter.target, Flask):
         _adapters(adapter.target).append(adapter)
     elif isinstance(adapter.target, Blueprint):
@@ -27,7 +32,10 @@ def enclose(adapter: Adapter) -> None:
 
 
 def _adapters(app: Any) -> list[Adapter]:
-    """Flask calls dispatch_request after every before_request function, whenever that or the view was registered."""
+    """Returns the application's list of adapters. The first call wraps dispatch_request to apply them.
+
+    Flask calls dispatch_request after every before_request function, whenever that or the view was registered.
+    """
     adapters: list[Adapter] = app.extensions.setdefault(__name__, [])
     if adapters:
         return adapters

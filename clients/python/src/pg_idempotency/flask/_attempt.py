@@ -1,4 +1,8 @@
-"""mode="attempt" for Flask: a decorator that claims the key, and WSGI middleware that stores the response."""
+"""mode="attempt" for Flask: a decorator that claims the key, and WSGI middleware that stores the response.
+
+The middleware wraps `app.wsgi_app`, with its `start_response` and body. The decorator alone would miss the responses of
+error handlers, the changes of after_request functions, and a stream that fails.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial, wraps
@@ -28,7 +32,10 @@ def current_attempt() -> RouteAttempt | None:
 
 
 def free_own_attempt() -> None:
-    """A sub-request with a copy of the environ shares the attempt of a view that may already have acted."""
+    """Declares the attempt not performed, but only if this request has claimed it.
+
+    A sub-request with a copy of the environ shares the attempt of a view that may already have acted.
+    """
     if (attempt := current_attempt()) and hasattr(request, _HAS_CLAIMED):
         attempt.not_performed()
 
@@ -36,10 +43,11 @@ def free_own_attempt() -> None:
 def protect(
     view: Callable[..., Any], route: Route, session: Callable[[], object] | None, scope: Callable[[], Owner]
 ) -> Callable[..., Any]:
+    """Wraps a view so that it runs only after the key is claimed. `Middleware` records its response."""
     check_source(session, route.attempt_pool, allows_async=False)
 
     def claim() -> Exchange | None:
-        """Returns None if the request is to run as it would without a key."""
+        """Claims the key and returns the exchange, or None if unprotected. Raises `Skipped` for a replay."""
         exchange: Exchange | None = request.environ.get(NAME)
         if exchange and exchange.route:
             return exchange
@@ -83,12 +91,14 @@ def protect(
 
 
 def _note_original(exchange: Exchange, response: Any) -> Any:
-    """Runs before the after_request functions."""
+    """Records the status and the header names before the after_request functions change them."""
     exchange.original = response.status_code, [name for name, _ in response.headers]
     return response
 
 
 class Middleware:
+    """Runs each request with an `Exchange`, which copies or replaces the response if a view has a key."""
+
     def __init__(self, app: WSGIApplication) -> None:
         self.app = app
 
@@ -108,20 +118,25 @@ class Middleware:
 
 
 class _Body:
+    """The WSGI response, which passes through the exchange on its way to the server."""
+
     def __init__(self, exchange: Exchange, start_response: StartResponse) -> None:
         self._exchange, self._start_response, self.has_started = exchange, start_response, False
 
     def start(self, status: str, headers: list[tuple[str, str]], *error: Any) -> Callable[[bytes], object]:
+        """The application's `start_response`. Sends the replacement's headers instead, if there is one."""
         exchange, self.has_started = self._exchange, True
         exchange.start(int(status[:3]), headers)
         if exchange.replacement:
             fresh = exchange.substitute(headers)
             self._start_response(f"{fresh.status} {_PHRASES.get(fresh.status, 'Unknown')}", list(fresh.headers), *error)
+            # Serves as a write() that discards its argument.
             return len
         write = self._start_response(status, headers, *error)
         return lambda chunk: (exchange.add(chunk), write(chunk))
 
     def of(self, chunks: Iterable[bytes]) -> "_Body":
+        """Sets the application's body as the source of this one."""
         self._chunks, self._relay = chunks, Relay(self._exchange, _unless_replaced(self._exchange, chunks))
         return self
 
@@ -140,6 +155,7 @@ class _Body:
 
 
 def _unless_replaced(exchange: Exchange, chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the application's chunks, or else the body of the replacement."""
     source = iter(chunks)
     # A withheld stream may be endless.
     while not exchange.is_withheld and (chunk := next(source, None)) is not None:

@@ -25,7 +25,10 @@ def proceed(dispatch: Callable[[], Any]) -> Any:
 
 
 def checking_outer(protected: Callable[..., Any], route: Route, session: GetSession) -> Callable[..., Any]:
-    """After this check, the decorator of either mode joins an outer adapter that holds the key."""
+    """Wraps a protected view so that it fails if its options conflict with those of an outer adapter.
+
+    After this check, the decorator of either mode joins an outer adapter that holds the key.
+    """
 
     @wraps(protected)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
@@ -51,6 +54,7 @@ def proceed_exempt(dispatch: Callable[[], Any]) -> Any:
 
 
 def _check(route: Route, session: GetSession) -> None:
+    """Compares the options and the session with those of the adapter that holds the key, or else the outermost one."""
     if request.method in SAFE_METHODS:
         return
     holder = (reservation := open_reservation()) or request.environ.get(NAME)
@@ -63,7 +67,10 @@ def _check(route: Route, session: GetSession) -> None:
 
 
 def _precedes_handler(protected: Callable[..., Any]) -> bool:
-    """False for a decorated function that the handler calls, possibly after it has had an effect."""
+    """Whether the adapter decorates the request's own view, so that the view has not started yet.
+
+    False for a decorated function that the handler calls, possibly after it has had an effect.
+    """
     view = current_app.view_functions.get(request.endpoint or "")
     view_class = getattr(view, "view_class", None)
     methods = [getattr(view_class, name, None) for name in (request.method.lower(), "dispatch_request")]

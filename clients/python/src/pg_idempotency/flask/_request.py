@@ -64,7 +64,10 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
 
 
 def _form_accounts_for(length: int | None) -> bool:
-    """Flask parses a consumed stream as an empty form, so an empty form counts only if the length proves it empty."""
+    """Whether the parsed form represents a body of this length.
+
+    Flask parses a consumed stream as an empty form, so an empty form counts only if the length proves it empty.
+    """
     if request.form or request.files:
         return True
     last_line = f"\r\n--{request.mimetype_params.get('boundary', '')}--\r\n"
@@ -72,6 +75,7 @@ def _form_accounts_for(length: int | None) -> bool:
 
 
 def _buffer_chunked_body(limit: int) -> None:
+    """Reads a body without Content-Length into memory, up to `limit` bytes, and makes that the request's stream."""
     if "Transfer-Encoding" in request.headers and "wsgi.input_terminated" not in request.environ:
         raise InvalidArgumentError("the server cannot read a chunked request body; send Content-Length")
     buffer = BytesIO()

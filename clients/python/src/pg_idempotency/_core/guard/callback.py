@@ -1,4 +1,11 @@
-"""Guards the callback of `once` and `consume`, on each kind of connection."""
+"""Guards the callback of `once` and `consume`, on each kind of connection.
+
+A callback that ended the transaction would separate its work from the key. To prevent that, this module replaces:
+
+- `begin` and `commit` of a SQLAlchemy session, with a savepoint and a flush;
+- `cursor_factory` of a psycopg connection, or the class of an asyncpg connection, with a subclass that shows each
+  statement to the guard first.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -19,7 +26,10 @@ _guards: dict[int, list[Guard]] = {}
 
 @contextmanager
 def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
-    """Raises the guard's rejection, even if the callback has caught it."""
+    """Watches the connection's statements during the block.
+
+    Raises the guard's rejection, even if the callback has caught it.
+    """
     with ExitStack() as cleanup:
         if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
             guard = _sqlalchemy(database, cleanup)
@@ -35,11 +45,12 @@ def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
             yield
             guard.check()
         except BaseException:
-            guard.blocks_late_sql = True
+            guard.blocks_sql = True
             raise
 
 
 def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:
+    """Attaches a guard to a SQLAlchemy session or connection, until `cleanup` is closed."""
     from sqlalchemy.orm import Session
 
     from .sqlalchemy import SqlAlchemyGuard
@@ -57,7 +68,10 @@ def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> G
 
 
 def _keep_transaction_open(session: Any, cleanup: ExitStack) -> Callable[[], object]:
-    """Makes session.begin() a savepoint and session.commit() a flush. The result identifies their transactions."""
+    """Makes session.begin() a savepoint and session.commit() a flush, until `cleanup` is closed.
+
+    Returns a function whose result changes whenever the callback would have begun a new transaction.
+    """
     begin, commits = session.begin, 0
     blocks: list[Any] = []
 
@@ -80,6 +94,7 @@ def _keep_transaction_open(session: Any, cleanup: ExitStack) -> Callable[[], obj
 
 
 def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:
+    """Attaches a guard to a psycopg or asyncpg connection, until `cleanup` is closed."""
     connection, guard = database.connection, Guard()
     guard.watch(connection)
     name = "__class__" if isinstance(database, Asyncpg) else "cursor_factory"
@@ -90,9 +105,7 @@ def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:
         # After a rollback, the class stays, to stop the tasks that the callback has left running. An asyncpg pool
         # takes back only its own class of proxy, which it then disables.
         is_proxy = is_instance(connection, "asyncpg.pool", "PoolConnectionProxy")
-        cleanup.callback(
-            lambda: None if guard.blocks_late_sql and not is_proxy else setattr(connection, name, original)
-        )
+        cleanup.callback(lambda: None if guard.blocks_sql and not is_proxy else setattr(connection, name, original))
     if id(connection) not in _guards:
         _guards[id(connection)] = []
         cleanup.callback(_guards.pop, id(connection))
@@ -115,13 +128,17 @@ def _watching_class(base: Any, driver: type) -> type:
 
 
 def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool, fixed: str = "") -> Any:
+    """Returns a wrapper of the method `name` that reports its statement, and any error, to the connection's guards.
+
+    `owner` maps the method's object to the id() of its connection. `fixed` is the SQL of a method that takes none.
+    """
     method = getattr(base, name)
 
     @contextmanager
     def statement(target: object, arguments: tuple[object, ...], options: dict[str, object]) -> Iterator[None]:
         sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
         running = current_guard.get()
-        if isinstance(running, Guard) and running.blocks_late_sql and id(running.driver_connection) == owner(target):
+        if isinstance(running, Guard) and running.blocks_sql and id(running.driver_connection) == owner(target):
             raise unsupported(AFTER_THE_END)
         guards = tuple(_guards.get(owner(target), ()))
         for guard in guards:

@@ -1,4 +1,8 @@
-"""Reports the statements of Django's connections to the guard."""
+"""Reports the statements of Django's connections to the guard.
+
+It adds execute wrappers, so that the guard can reject a COMMIT by the handler, and a write on another thread's
+connection, which would commit without the key.
+"""
 
 from collections.abc import Callable
 from typing import Any, Self, TypeGuard
@@ -50,6 +54,7 @@ class DjangoGuard(Guard):
 
 
 def _check_second_connection(execute: Callable[..., object], sql: object, *arguments: Any) -> object:
+    """An execute wrapper that rejects the handler's writes and locks on a second connection."""
     guard, connection = current_guard.get(), arguments[-1]["connection"]
     if _is_second(guard, connection):
         if guard.writes_or_locks(sql):
@@ -60,12 +65,14 @@ def _check_second_connection(execute: Callable[..., object], sql: object, *argum
 
 
 def _is_second(guard: object, connection: Any) -> TypeGuard[DjangoGuard]:
+    """Whether the connection has the alias of the guarded connection, but is another one, as in another thread."""
     if not isinstance(guard, DjangoGuard) or not guard.is_watching:
         return False
     return connection is not guard.connection and connection.alias == guard.connection.alias
 
 
 def _watch_second_connection(connection: Any, **_: object) -> None:
+    """Adds `_check_second_connection` to a connection that a guarded handler has just opened."""
     if _is_second(current_guard.get(), connection) and _check_second_connection not in connection.execute_wrappers:
         connection.execute_wrappers.insert(0, _check_second_connection)
 

@@ -39,7 +39,9 @@ class Work(NamedTuple):
 
 
 class Guard:
-    """Call `watch` once the key is reserved, then `before` and `after` or `failed` for each statement.
+    """Tracks the writes, savepoints and settings of one transaction.
+
+    Call `watch` once the key is reserved, then `before` and `after` or `failed` for each statement.
 
     A rejection is final: later statements raise it again, and so does `check`, so catching it commits nothing.
     """
@@ -51,7 +53,7 @@ class Guard:
         self.is_watching = self.is_used = False
         self.is_aborted = False
         """A statement has failed, and no savepoint has been rolled back since."""
-        self.blocks_late_sql = False
+        self.blocks_sql = False
         """After the rollback, the threads and tasks that the handler has left running cannot use its connection."""
         self.emulates_commits = False
         """Some commits of the handler only release a savepoint, so its local settings need checking."""
@@ -66,14 +68,21 @@ class Guard:
         self.before_write: Callable[[], None] | None = None
         """Is called before a statement that a rollback would undo: a write, a lock, a setting or a function call."""
         self._savepoints: list[tuple[str, Work]] = []
+        """The open savepoints since the reservation, each with the work that precedes it."""
         self._transaction: object = None
         self._originals: dict[str | None, object] = {}
+        """The values of settings before the handler changed them."""
         self._local: set[str | None] = set()
+        """The local settings of the handler's current transaction. None stands for a computed name."""
         self._outliving: set[str | None] = set()
+        """The local settings of its earlier transactions, which a real COMMIT would have reset."""
         self._reserving_role: object = None
 
     def watch(self, driver_connection: object, execute: Callable[[str], Any] | None = None) -> None:
-        """`execute` returns the first row of a query on that connection. Only a route's guard needs it."""
+        """Starts watching a connection.
+
+        `execute` returns the first row of a query on that connection. Only a route's guard needs it.
+        """
         self.driver_connection, self._execute, self.is_watching = driver_connection, execute, True
         self.is_aborted, self.work, self._savepoints = False, Work(), []
 
@@ -89,7 +98,7 @@ class Guard:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Encloses the package's own statements."""
+        """Stops watching during the block, which runs the package's own statements."""
         was_watching, self.is_watching = self.is_watching, False
         try:
             yield
@@ -106,6 +115,7 @@ class Guard:
         return getattr(source, "transaction_status", None)
 
     def check(self) -> None:
+        """Raises an earlier rejection, or a new one if the transaction has ended unnoticed."""
         if self.is_watching and not self.failure and self.status() == IDLE:
             self.failure = unsupported(ENDS_TRANSACTION)
         if self.failure:
@@ -116,7 +126,10 @@ class Guard:
         raise self.failure
 
     def before(self, sql: object, parameters: object, transaction: object = None) -> None:
-        """`transaction` identifies the transaction in which the statement would run without a key."""
+        """Checks SQL that is about to run. Rejects it if it ends the transaction or would see a leftover setting.
+
+        `transaction` identifies the transaction in which the statement would run without a key.
+        """
         if not self.is_watching:
             return
         if transaction != self._transaction:
@@ -137,6 +150,7 @@ class Guard:
                 self._check_settings()
 
     def after(self, sql: object, row_count: int = -1) -> None:
+        """Updates `work` and the stack of savepoints after SQL has succeeded."""
         if not self.is_watching:
             return
         statements, self.is_aborted = self.parse(sql), False
@@ -183,10 +197,11 @@ class Guard:
         set_role(str(role))
 
     def reservation_undone(self) -> None:
-        """The application has rolled back to a savepoint that precedes the reservation."""
+        """Fails the request, because the application has rolled back to a savepoint that precedes the reservation."""
         self.failure = self.failure or unsupported(ENDS_TRANSACTION)
 
     def failed(self, error: BaseException) -> None:
+        """Records a statement's error. A serialization failure fails the request even if the handler catches it."""
         self.is_aborted = self.is_aborted or bool(sqlstate(error))
         # A savepoint keeps the snapshot, so the handler's retry would fail in the same way, indefinitely.
         if self.is_watching and not self.failure and sqlstate(error) == "40001":
@@ -208,6 +223,7 @@ class Guard:
         return next((index for index in indexes if self._savepoints[index][0] == savepoint), -1)
 
     def _note_settings(self, statement: Statement, parameters: object) -> None:
+        """Records the settings that a statement is about to change, for `_check_settings` and `in_reserving_role`."""
         for name, is_local in statement.changed_settings(parameters):
             if name == "role" and self.route_name and self._reserving_role is None:
                 self._reserving_role = self._originals[name] = self._setting(name)

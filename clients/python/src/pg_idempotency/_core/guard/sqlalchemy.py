@@ -1,4 +1,8 @@
-"""Reports SQLAlchemy's events to the guard. The listeners do nothing for connections that no guard concerns."""
+"""Reports SQLAlchemy's events to the guard. The listeners do nothing for connections that no guard concerns.
+
+They listen to every Engine and Session, because a handler's write on any second connection would commit without the
+key, and a retry would repeat it.
+"""
 
 from collections.abc import Callable
 from typing import Any
@@ -23,7 +27,9 @@ SEVERAL_ENGINES = (
 _by_connection: WeakKeyDictionary[Connection, tuple["SqlAlchemyGuard", ...]] = WeakKeyDictionary()
 _by_session: WeakKeyDictionary[Session, "SqlAlchemyGuard"] = WeakKeyDictionary()
 _routed: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
+"""The connections that a guarded session uses besides the one that holds the key."""
 _has_called: WeakSet[Connection] = WeakSet()
+"""Second connections that have called a function, and are therefore checked for writes at COMMIT."""
 finders: list[Callable[[], object]] = [current_guard.get]
 """Each returns the guard of the running code, if it knows one."""
 
@@ -36,7 +42,7 @@ class SqlAlchemyGuard(Guard):
         self.connection: Connection | None = None
         self.watches_pool = True
         self.blocks_pool = False
-        """Extends `blocks_late_sql` to the other connections of the pool."""
+        """Extends `blocks_sql` to the other connections of the pool."""
         self.may_commit = self.has_committed = False
         self.yield_to_application: Callable[[bool], bool] = _never
         """Is asked before the application's rollback or second connection is rejected. True permits it."""
@@ -59,7 +65,7 @@ class SqlAlchemyGuard(Guard):
 
     def abandon(self) -> None:
         """Makes every later statement of a canceled handler fail. Its thread may still be running."""
-        self.failure, self.blocks_late_sql, self.blocks_pool = unsupported(AFTER_THE_END), True, True
+        self.failure, self.blocks_sql, self.blocks_pool = unsupported(AFTER_THE_END), True, True
         if self.session:
             self.session.get_bind = lambda *_, **__: self.reject(AFTER_THE_END)  # type: ignore[method-assign]
 
@@ -87,6 +93,7 @@ def _never(_is_rollback: bool) -> bool:
 
 
 def _running() -> SqlAlchemyGuard | None:
+    """Returns the guard of the handler that is running in this context, if it uses SQLAlchemy."""
     for find in finders:
         if guard := find():
             return guard if isinstance(guard, SqlAlchemyGuard) else None
@@ -94,18 +101,22 @@ def _running() -> SqlAlchemyGuard | None:
 
 
 def _guard_for_other(connection: Connection) -> SqlAlchemyGuard | None:
-    """Returns the guard for which this is a second connection."""
+    """Returns the guard that forbids writes on a connection to which no guard is attached, or None.
+
+    That applies to another connection of a guarded session or its pool, and to the key's connection after a rollback.
+    """
     running, routed = _running(), _routed.get(connection)
-    if routed and (routed.is_watching or (routed.blocks_late_sql and routed is running)):
+    if routed and (routed.is_watching or (routed.blocks_sql and routed is running)):
         return routed
     if running and running.connection is connection:
-        return running if running.blocks_late_sql else None
+        return running if running.blocks_sql else None
     if running and ((running.is_watching and running.watches_pool) or running.blocks_pool):
         return running if running.shares_pool(connection) else None
     return None
 
 
 def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
+    """Raises the error for a write outside the key's transaction, except for an exempt engine or an error handler."""
     if connection is not guard.connection and connection.get_execution_options().get(UNPROTECTED_OPTION):
         return
     if not guard.is_watching:
@@ -118,6 +129,7 @@ def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
 
 @event.listens_for(Session, "after_begin")
 def _note_connection(session: Session, _transaction: object, connection: Connection) -> None:
+    """Tells a session's guard about each connection on which the session begins a transaction."""
     running = _running()
     if guard := _by_session.get(session) or (running if running and running.session is session else None):
         guard.note_routed(connection)
@@ -125,6 +137,7 @@ def _note_connection(session: Session, _transaction: object, connection: Connect
 
 @event.listens_for(Engine, "before_cursor_execute")
 def _before(connection: Connection, _cursor: object, sql: str, parameters: object, *_: object) -> None:
+    """Shows a statement to the connection's guards, or else checks it as that of a possible second connection."""
     if guards := _by_connection.get(connection):
         for each in guards:
             each.before(sql, parameters, each.transaction())
@@ -153,6 +166,7 @@ def _failed(context: Any) -> None:
 
 @event.listens_for(Engine, "commit")
 def _commit(connection: Connection) -> None:
+    """Rejects a COMMIT of the key's transaction before the response is stored, or of a second connection's writes."""
     try:
         for guard in _by_connection.get(connection, ()):
             if guard.is_watching:
@@ -171,6 +185,7 @@ def _commit(connection: Connection) -> None:
 
 @event.listens_for(Engine, "rollback")
 def _rollback(connection: Connection) -> None:
+    """Fails the request if the handler rolls back the key's transaction, or if its connection is lost."""
     for guard in _by_connection.get(connection, ()):
         if guard.is_watching and not guard.yield_to_application(True) and not guard.failure:
             lost = UnavailableError("the connection was lost; retry with the same key")
@@ -178,7 +193,7 @@ def _rollback(connection: Connection) -> None:
 
 
 def _has_written(connection: Connection) -> bool:
-    """Finds the writes of functions, which the text of a statement does not show."""
+    """Whether the transaction has an ID. That reveals writes by functions, which a statement's text does not show."""
     if not is_postgresql_dialect(connection.dialect):
         return False
     return connection.exec_driver_sql("SELECT pg_catalog.txid_current_if_assigned()").scalar() is not None

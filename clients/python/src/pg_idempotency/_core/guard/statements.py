@@ -81,6 +81,7 @@ def parse(sql: str) -> tuple[Statement, ...]:
 
 
 def _parse(sql: str) -> tuple[Statement, ...]:
+    """Splits the text at semicolons, replaces positional placeholders with their indexes, and classifies each part."""
     commands: list[list[Operand]] = [[]]
     position, has_body = 0, False
     for token in _tokens(sql):
@@ -100,6 +101,7 @@ _parse_short = lru_cache(1024)(_parse)
 
 
 def _tokens(sql: str) -> Iterator[str]:
+    """Yields the tokens without comments, in lower case except for quoted identifiers and placeholders."""
     position = 0
     while match := _TOKEN.search(sql, position):
         token, position = match[0], match.end()
@@ -112,6 +114,7 @@ def _tokens(sql: str) -> Iterator[str]:
 
 
 def _classify(tokens: list[Operand]) -> Statement:
+    """Returns the kind of one command, with the savepoint, settings and functions that it names."""
     first, last = tokens[0], str(tokens[-1]).strip('"')
     if first == "rollback" and "to" in tokens[1:3]:
         return Statement(Kind.ROLLBACK_TO, last)
@@ -131,6 +134,7 @@ def _classify(tokens: list[Operand]) -> Statement:
 
 
 def _kind(tokens: list[Operand]) -> Kind:
+    """Decides whether a command writes, locks, calls a function or only reads. An unknown command counts as a call."""
     if tokens[0] in _WRITES:
         return Kind.WRITE
     if tokens[0] not in _QUERIES:
@@ -145,11 +149,13 @@ def _kind(tokens: list[Operand]) -> Kind:
 
 
 def _functions(tokens: list[Operand]) -> frozenset[str]:
+    """Returns the names that precede a parenthesis, except for keywords and common built-in functions."""
     names = {name for name, after in pairwise(tokens) if after == "(" and isinstance(name, str)} - _NOT_CALLS
     return frozenset(name[1:-1].replace('""', '"') if name[0] == '"' else name for name in names if _NAME.match(name))
 
 
 def _set_command(tokens: list[Operand]) -> tuple[Operand, Operand]:
+    """Returns the name and is_local of a SET or RESET command, written like the arguments of set_config()."""
     is_local = tokens[1:2] == ["local"]
     words = [str(token).strip('"').lower() for token in tokens[2 if tokens[1:2] in (["local"], ["session"]) else 1 :]]
     name, rest = "".join(words[:1]), words[1:]
@@ -159,6 +165,7 @@ def _set_command(tokens: list[Operand]) -> tuple[Operand, Operand]:
 
 
 def _set_config_calls(tokens: list[Operand]) -> Iterator[tuple[Operand, Operand]]:
+    """Yields the first and last argument, the name and is_local, of each set_config() call."""
     for start, token in enumerate(tokens):
         if token in ("set_config", '"set_config"') and tokens[start + 1 : start + 2] == ["("]:
             arguments: list[list[Operand]] = [[]]
@@ -182,6 +189,7 @@ def _operand(tokens: list[Operand]) -> Operand:
 
 
 def _value(operand: Operand, parameters: object) -> object:
+    """Returns the value of a parameter, string literal or Boolean literal, or None for any other operand."""
     if isinstance(operand, int):
         return parameters[operand] if isinstance(parameters, Sequence) and operand < len(parameters) else None
     if operand.startswith("%("):

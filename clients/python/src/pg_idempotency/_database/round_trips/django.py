@@ -13,7 +13,10 @@ from . import pipeline
 
 
 def send(connection: Any, call: Call, execute: Callable[..., Any]) -> Any:
-    """`execute` runs a statement through Django's cursor, so the application's wrappers and the query log see it."""
+    """Runs a call and returns its row. Where possible, an execute wrapper sends it in a pipeline instead.
+
+    `execute` runs a statement through Django's cursor, so the application's wrappers and the query log see it.
+    """
     statement = call.render("%s")
     rows: list[Row | None] = []
 

@@ -25,6 +25,7 @@ _SIGNAL_SECONDS = 0.1
 
 
 def is_available(connection: Any) -> bool:
+    """Whether this is an open psycopg 3 connection in UTF-8 that can enter pipeline mode."""
     psycopg = sys.modules.get("psycopg")
     return bool(
         psycopg
@@ -37,7 +38,10 @@ def is_available(connection: Any) -> bool:
 
 
 def can_replace_cursor(connection: Any, values: Sequence[object]) -> bool:
-    """If not, use a cursor, which also reports a closed connection or an unacceptable value."""
+    """Whether a `Batch` would behave like the connection's cursor for these values.
+
+    If not, use a cursor, which also reports a closed connection or an unacceptable value.
+    """
     return (
         is_available(connection)
         # A custom execute() may trace the statement, or set the role or the tenant.
@@ -76,6 +80,7 @@ class Batch:
         return self._row()
 
     async def run_async(self) -> Row | None:
+        """The asynchronous version of `run`."""
         async with self.connection.lock:
             with self._exchange() as steps:
                 try:
@@ -89,13 +94,17 @@ class Batch:
         return self._row()
 
     def _cancel(self) -> Any:
-        """A server that waits for a lock does not notice that the client has gone. The result may be awaitable."""
+        """Asks the server to cancel the running statement.
+
+        A server that waits for a lock does not notice that the client has gone. The result may be awaitable.
+        """
         if hasattr(self.connection, "cancel_safe"):  # Since psycopg 3.2.
             return self.connection.cancel_safe(timeout=_CANCEL_SECONDS)
         return self.connection.cancel()
 
     @contextmanager
     def _exchange(self) -> Iterator[_Steps]:
+        """Provides the steps that send the batch. If they fail or are interrupted, closes the connection."""
         connection = self.connection
         begins = not connection.autocommit and connection.pgconn.transaction_status == IDLE
         encoded = [
@@ -113,6 +122,7 @@ class Batch:
             raise
 
     def _steps(self, statements: list[tuple[bytes, list[bytes | None]]]) -> _Steps:
+        """Sends the statements and collects their results. Yields to wait for the socket: True if it must write."""
         from psycopg import OperationalError, pq
 
         libpq = self.connection.pgconn
@@ -153,6 +163,7 @@ class Batch:
 
 
 def _begin(connection: Any) -> str:
+    """Returns the BEGIN statement that psycopg would send for the connection's settings."""
     words = ["BEGIN"]
     if connection.isolation_level is not None:
         words.append("ISOLATION LEVEL " + connection.isolation_level.name.replace("_", " "))
@@ -164,6 +175,7 @@ def _begin(connection: Any) -> str:
 
 
 async def _ready(socket: int, is_writing: bool) -> None:
+    """Waits until the socket is readable or, with `is_writing`, writable."""
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(socket, ready.set)
     try:

@@ -26,9 +26,7 @@ def canonical_query(data: bytes) -> Iterator[bytes | memoryview]:
     while start < len(data):
         end = data.find(b"&", start + _STEP_BYTES)
         end = len(data) if end < 0 else end
-        runs.append(
-            _sorted_run((pair.partition(b"=")[::2] for pair in data[start:end].split(b"&") if pair), encoded=True)
-        )
+        runs.append(_sort((pair.partition(b"=")[::2] for pair in data[start:end].split(b"&") if pair), encoded=True))
         start = end
     return _merge(runs)
 
@@ -37,12 +35,15 @@ def canonical_pairs(pairs: Iterable[Pair]) -> Iterator[bytes | memoryview]:
     """Yields the canonical form of decoded names and values in chunks."""
     runs, remaining = [], iter(pairs)
     while batch := list(islice(remaining, _STEP_PAIRS)):
-        runs.append(_sorted_run(batch, encoded=False))
+        runs.append(_sort(batch, encoded=False))
     return _merge(runs)
 
 
-def _sorted_run(pairs: Iterable[Pair], *, encoded: bool) -> BytesIO:
-    """Returns two lines for each name, in order: the name, and its values joined with "&"."""
+def _sort(pairs: Iterable[Pair], *, encoded: bool) -> BytesIO:
+    """Sorts one batch of pairs for `_merge`.
+
+    Returns two lines for each name, in order: the name, and its values joined with "&".
+    """
     groups = defaultdict(list)
     for name, value in pairs:
         groups[_escape(name, encoded)].append(value and _escape(value, encoded))
@@ -54,6 +55,7 @@ def _sorted_run(pairs: Iterable[Pair], *, encoded: bool) -> BytesIO:
 
 
 def _merge(runs: list[BytesIO]) -> Iterator[bytes | memoryview]:
+    """Merges the sorted batches, and yields "name=value&name=value" in chunks."""
     # The line break sorts before every escaped character, so it does not change the order of the names.
     separator = b""
     for line, values in heapq.merge(*(zip(run, run, strict=True) for run in runs), key=itemgetter(0)):
@@ -65,6 +67,7 @@ def _merge(runs: list[BytesIO]) -> Iterator[bytes | memoryview]:
 
 
 def _escape(data: bytes, encoded: bool) -> bytes:
+    """Percent-encodes data in the canonical way, in pieces. If it is already `encoded`, decodes it first."""
     if _needs_no_escape(data):
         return data
     escaped, start = BytesIO(), 0

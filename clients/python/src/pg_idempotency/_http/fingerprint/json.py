@@ -40,6 +40,7 @@ def canonical_json(document: bytes) -> Iterator[bytes]:
     if len(document) <= _SMALL_BYTES:
         with suppress(ValueError, RecursionError):
             return iter([canonical_small(document, _MAX_DEPTH)])
+    # Validates the UTF-8.
     for _ in _decoded(document):
         pass
     output = bytearray()
@@ -66,6 +67,8 @@ def _copy_value(source: bytes, position: int, depth: int, output: bytearray) -> 
     if source.startswith(closing, position):
         output += closing
         return _skip_space(source, position + 1)
+    # The offsets in `output` of each member and of the end of its name, for sorting. _ELEMENTS and _MEMBER match simple
+    # values directly, which saves a recursive call for each.
     starts, name_ends = array("I"), array("I")
     while True:
         if opening == b"[":
@@ -106,7 +109,10 @@ def _skip_space(source: bytes, position: int, pattern: re.Pattern[bytes] = re.co
 
 
 def _copy_string(source: bytes, position: int, output: bytearray) -> int:
-    """`position` follows the opening quote."""
+    """Appends the string whose opening quote precedes `position`, with canonical escapes.
+
+    Returns the position of the next token.
+    """
     output += b'"'
     while part := _STRING_PART.match(source, position):
         output += _ESCAPES.sub(lambda escapes: _escape(json.loads(b'"%b"' % escapes[0])).encode(), part[0])
@@ -119,6 +125,7 @@ def _sort_members(output: bytearray, starts: "array[int]", name_ends: "array[int
     """Sorts the members at the end of `output`, each followed by a comma, and keeps the last of each name."""
 
     def name(index: int) -> bytearray:
+        """Returns a member's sort key, which is its quoted and escaped name."""
         raw = output[starts[index] : name_ends[index]]
         if raw.isascii() and 0x7F not in raw:
             return raw
@@ -150,6 +157,7 @@ def _decoded(data: bytes | bytearray) -> Iterator[str]:
 
 
 def _escaped(data: bytearray) -> Iterator[bytes]:
+    """Yields the data in chunks, with a JSON escape for each character after "~"."""
     return (_UNESCAPED.sub(lambda run: _escape(run[0]), text).encode() for text in _decoded(data))
 
 

@@ -40,6 +40,7 @@ def current_attempt(request: Any) -> RouteAttempt | None:
 
 
 def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+    """Wraps a view so that it runs only after the key is claimed. The middleware records its response."""
     if route.attempt_pool is not None:
         from ..._attempt.engines import check_source
 
@@ -48,6 +49,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     claim = partial(_claim, route, _blocking(scope), using)
 
     def enclosing(exchange: Exchange | None, request: Any) -> Enclosing:
+        """Returns the context manager that makes this adapter visible to adapters inside the view."""
         if not exchange:
             return Enclosing(request, route, using)
         return Enclosing(request, exchange.route or route, using, partial(_reject, exchange, request, view))
@@ -93,7 +95,7 @@ def _blocking(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any) -> Exchange | None:
-    """Returns None if the request is to run as it would without a key."""
+    """Claims the key, and returns the exchange, or None for an unprotected request. Raises `Skipped` for a replay."""
     exchange: Exchange | None = request.META.get(NAME)
     if exchange and exchange.route:
         check_nested(exchange.route, route, route_name(request), holds_key=False)  # Its view may have returned.
@@ -123,6 +125,7 @@ def _running(exchange: Exchange | None) -> AbstractContextManager[object, None]:
 
 
 def _reject(exchange: Exchange, request: Any, view: View, error: ConfigurationError, inner: View) -> NoReturn:
+    """Fails a request whose nested adapters conflict. Releases the attempt if the handler cannot have started."""
     if exchange.attempt and is_same_handler(view, inner, request):
         exchange.attempt.not_performed()
     with mapping_errors(exchange):
@@ -138,6 +141,7 @@ def _source(route: Route, using: str) -> Any:
 
 
 def _respond(request: Any, skipped: Skipped) -> HttpResponse:
+    """Responds in place of the view. In REST framework, raises `skipped` so that dispatch() returns the response."""
     response = django_response(skipped.response)
     if view := getattr(request, "parser_context", {}).get("view"):
         # The hooks of a REST framework view, and the callers of a decorated method, expect the handler's response.
@@ -148,7 +152,7 @@ def _respond(request: Any, skipped: Skipped) -> HttpResponse:
 
 
 def _with_test_middleware(run_operation: Callable[..., Any]) -> Callable[..., Any]:
-    """django-ninja's test clients run no middleware."""
+    """Wraps an operation in `IdempotencyMiddleware` for django-ninja's test clients, which run no middleware."""
 
     @wraps(run_operation)
     def wrapper(request: Any, *args: Any, **kwargs: Any) -> Any:

@@ -1,4 +1,8 @@
-"""mode="attempt" for Django: the middleware that stores the response."""
+"""mode="attempt" for Django: the middleware that stores the response.
+
+For a streaming response, it replaces `streaming_content` and `close`, so that a disconnect does not leave the response
+incomplete and the outcome unknown.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -63,7 +67,11 @@ class IdempotencyMiddleware:
 
 
 async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request: HttpRequest) -> Any:
-    """Django cancels this task when the client disconnects, so the view runs in another."""
+    """Runs the view and records its response under ASGI.
+
+    Django cancels this task when the client disconnects, so the view runs in another. Once the key is claimed, the
+    cancellation waits for the view.
+    """
     exchange = request.META[NAME] = Exchange()
     inner, cancellation = asyncio.ensure_future(get_response(request)), None
     while not inner.done():
@@ -92,18 +100,25 @@ async def _respond_async(get_response: Callable[[Any], Awaitable[Any]], request:
 
 
 def _await_outcome(exchange: Exchange) -> None:
-    """Runs in the request's thread, after the response. Uvicorn waits for requests, but runs no atexit function."""
+    """Keeps the request open until its outcome is recorded, so that a shutdown does not lose it.
+
+    Runs in the request's thread, after the response. Uvicorn waits for requests, but runs no atexit function.
+    """
     if exchange.is_recording and not running_loop():  # The asynchronous test client closes a response in the loop.
         run(exchange.done())
 
 
 async def _recorded(exchange: Exchange, *, in_own_thread: bool = True) -> None:
+    """Waits for `exchange.recorded` in a thread, because it blocks. `in_own_thread` selects the request's thread."""
     if exchange.is_recording:  # Otherwise, the view may still occupy the request's thread.
         await sync_to_async(lambda: run(exchange.recorded()), thread_sensitive=in_own_thread)()
 
 
 def _copy(exchange: Exchange, response: Any) -> Any:
-    """Returns the response to send. Ends the exchange, unless a stream does that later."""
+    """Copies the response to the exchange, or swaps it for the exchange's replacement.
+
+    Returns the response to send. Ends the exchange, unless a stream does that later.
+    """
     if not (exchange.route or exchange.replacement):
         exchange.start(response.status_code, ())
         exchange.end()
@@ -126,6 +141,7 @@ def _copy(exchange: Exchange, response: Any) -> Any:
 
 
 def _copy_stream(exchange: Exchange, response: Any) -> None:
+    """Makes a streaming response copy its chunks to the exchange, and read any remaining ones when it is closed."""
     drain: Callable[[], None]
     if response.is_async:
         recorded = partial(_recorded, exchange, in_own_thread=False)  # close() may be waiting in that thread.
@@ -147,6 +163,7 @@ def _copy_stream(exchange: Exchange, response: Any) -> None:
 
 
 def _drain_async(exchange: Exchange, relay: AsyncRelay) -> None:
+    """Reads the rest of an asynchronous stream. In the event loop, which must not block, gives the response up."""
     if not running_loop():
         if not relay.is_done:
             async_to_sync(relay.drain)()

@@ -20,6 +20,7 @@ class AliasSource:
         return bool(self._connection.vendor == "postgresql")
 
     def blocking_store(self) -> BlockingStore:
+        """Returns a store on the package's own pool for this database."""
         settings = self._settings
         address = *(settings[name] for name in ("HOST", "PORT", "NAME", "USER")), settings["OPTIONS"].get("service")
         # An idle connection would keep the test runner from dropping its database.
@@ -28,7 +29,10 @@ class AliasSource:
         return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
 
     def connect(self) -> Any:
-        """The backend applies its options, such as assume_role, and sends connection_created."""
+        """Opens a driver connection with the alias's settings, outside Django's pool.
+
+        The backend applies its options, such as assume_role, and sends connection_created.
+        """
         options = {name: value for name, value in self._settings["OPTIONS"].items() if name != "pool"}
         settings = self._settings | {"OPTIONS": options, "AUTOCOMMIT": True}
         backend = type(self._connection)(settings, self._connection.alias)

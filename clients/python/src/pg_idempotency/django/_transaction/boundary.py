@@ -2,6 +2,8 @@
 
 An outer decorator or process_exception middleware can make a redirect of an exception, and Django has no hook at which
 a view decorator could see that. This module therefore extends BaseHandler.make_view_atomic, as tracing libraries do.
+
+Otherwise the client could get a redirect that reports success, although the view's writes were rolled back.
 """
 
 from collections.abc import Callable
@@ -30,6 +32,7 @@ class Replaced(Exception):
 
 @cache
 def install() -> None:
+    """Patches Django once, so that a synchronous view runs inside `_call`, ATOMIC_REQUESTS and then `_report`."""
     make_view_atomic = BaseHandler.make_view_atomic
 
     @wraps(make_view_atomic)
@@ -56,7 +59,10 @@ class _Wrapper:
 
 
 def adopt(exchange: Exchange) -> bool:
-    """Returns False if no handler of Django is running the view, as when a test calls it directly."""
+    """Makes `_call` responsible for finishing the exchange.
+
+    Returns False if no handler of Django is running the view, as when a test calls it directly.
+    """
     running = _current.get()
     if not running or running[0].META is not exchange.request.META:
         return False
@@ -67,7 +73,10 @@ def adopt(exchange: Exchange) -> bool:
 
 
 def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any] | None = None) -> Any:
-    """Returns Django's response to an exception, or raises it again if there is nothing to keep or to check."""
+    """Converts a view's exception to a response early, so that the response can decide about the view's writes.
+
+    `middleware` runs the process_exception hooks. Raises the exception again if no writes depend on the response.
+    """
     if exchange.in_request_transaction or exchange.guard.is_undone:
         raise error
     exchange.handler_raised(error)
@@ -85,7 +94,10 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
 
 
 def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Runs outside the transaction of ATOMIC_REQUESTS, which decides the outcome."""
+    """Calls the view, and then `on_outcome`.
+
+    Runs outside the transaction of ATOMIC_REQUESTS, which decides the outcome.
+    """
     status = 500
     try:
         response = view(request, *args, **kwargs)
@@ -100,6 +112,7 @@ def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any
 
 
 def _call(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Calls the view, and then commits or rolls back each adopted exchange that its decorator has left unfinished."""
     exchanges: list[Exchange] = []
     vars(request)[_ADOPTED] = exchanges
     token = _current.set((request, exchanges))

@@ -23,6 +23,7 @@ from .reservation import Exchange
 
 
 def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+    """Wraps a view so that it runs in the key's transaction. The view's framework determines when that ends."""
     if iscoroutinefunction(view):
         raise setup_error(
             'transactions require a synchronous view in Django; use mode="attempt"',
@@ -31,6 +32,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     boundary.install()
 
     def prepare(request: Any) -> Exchange | None:
+        """Returns the request's exchange for this database, or None if this adapter has no key to reserve."""
         started = vars(django_request(request)).setdefault("_idempotency", {})
         if (earlier := started.get(using)) and earlier.is_running:  # An outer adapter holds the key.
             return None

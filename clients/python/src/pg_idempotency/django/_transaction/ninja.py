@@ -1,4 +1,8 @@
-"""Keeps the transaction open until django-ninja has serialized the view's result."""
+"""Keeps the transaction open until django-ninja has serialized the view's result.
+
+It wraps the operation's run() with decorate_view. The view itself returns only data, so a commit at that point would
+have no response to store, and would keep the writes if serialization failed.
+"""
 
 from collections.abc import Callable
 from functools import wraps
@@ -16,7 +20,10 @@ _outermost: WeakSet[object] = WeakSet()
 
 
 def prepare(wrapper: Any, route: Route) -> None:
-    """Takes effect only if the view is later registered as an operation."""
+    """Adds the OpenAPI description and `_finishing` to a view.
+
+    Takes effect only if the view is later registered as an operation.
+    """
     from ninja.decorators import decorate_view
     from ninja.utils import contribute_operation_callback
 
@@ -30,6 +37,7 @@ def is_running(request: Any) -> bool:
 
 
 def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
+    """Runs the view in the transaction, and registers the exchange for `_finishing` to end."""
     if exchange.runs == 0:
         getattr(exchange.request, _EXCHANGES).append(exchange)
     try:
@@ -42,6 +50,8 @@ def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
 
 
 def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps an operation so that its serialized response commits or rolls back the request's exchanges."""
+
     @wraps(run_operation)
     def run_and_finish(request: Any, *args: Any, **kwargs: Any) -> Any:
         if is_running(request):

@@ -27,7 +27,9 @@ CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 
 
 class Exchange(Reservation):
-    """Call `run`, then `handler_raised` if an exception reaches the framework, then `finish` or `close`.
+    """The reservation of one Django request, in an atomic block.
+
+    Call `run`, then `handler_raised` if an exception reaches the framework, then `finish` or `close`.
 
     The atomic block may outlast one that the application has opened around the decorator. Django keeps the blocks'
     state in a stack on the connection, so that block then ends this one's savepoint, and this one ends the transaction.
@@ -43,17 +45,23 @@ class Exchange(Reservation):
         self.guard = DjangoGuard(self.connection, self._handlers_transaction)
         self.is_running = self.is_finished = self.has_committed = self.is_replay = False
         self.is_enclosed = self.in_request_transaction = False
+        """Whether an atomic block was already open, and whether the database also has ATOMIC_REQUESTS."""
         self.is_adopted = False
         """`boundary` finishes the exchange after an exception, and sends the report."""
         self.is_key_freed = False
         """The key and the view's work are undone. The transaction has only the writes of error handlers."""
         self.replacement: HttpResponse | None = None
+        """A replay or an error response, which is sent instead of the view's."""
         self.cleanup, self.watching = ExitStack(), ExitStack()
+        """Closing the first ends the atomic block, and closing the second removes the guard."""
         self.runs = 0
         self._identity: dict[str, str] = {}
 
     def run(self, view: Callable[[], Any]) -> Any:
-        """Returns the view's result, or else `replacement`. A retry decorator may call this again."""
+        """Reserves the key, and calls the view unless there is a replay.
+
+        Returns the view's result, or else `replacement`. A retry decorator may call this again.
+        """
         self.raised, self.is_running, self.replacement = False, True, None
         self.runs, self.guard.before_write = self.runs + 1, None
         try:
@@ -85,7 +93,7 @@ class Exchange(Reservation):
         raise error
 
     def handler_raised(self, error: Exception) -> None:
-        """Call this before the framework's exception handler."""
+        """Rolls back after an exception, unless its response could keep writes. Call it before the error handler."""
         self.raised = True
         if self.is_key_freed:
             self._roll_back()
@@ -106,12 +114,13 @@ class Exchange(Reservation):
         return response
 
     def abort(self, error: BaseException) -> None:
-        """Call this if the exception leaves the view. Unless it is adopted, the request ends with that."""
+        """Rolls back and reports the outcome after an exception has left the view, unless `boundary` will do that."""
         if not self.is_adopted:
             self.close()
             self.report.end(status_of(error))
 
     def _finish(self, response: Any) -> Any:
+        """Ends the transaction. Returns the replacement, the view's response, or the response to a failed commit."""
         self.is_finished, self.guard.before_write = True, None
         try:
             if self.replacement is not None:
@@ -140,6 +149,7 @@ class Exchange(Reservation):
         self.watching.close()
 
     def _begin(self) -> http.Response | None:
+        """Opens the atomic block and reserves the key, unless an earlier run holds it. Returns any stored response."""
         if self.is_open and not self.guard.is_undone and not self.is_key_freed:
             return None
         if not self._identity:  # The body is read before a transaction begins.
@@ -163,9 +173,11 @@ class Exchange(Reservation):
         return replay
 
     def _note_commit(self) -> None:
+        """Arranges for `has_committed` to be set at COMMIT, before the view's own on_commit callbacks can fail."""
         self.connection.on_commit(lambda: setattr(self, "has_committed", True))
 
     def _expect_error_handler(self) -> None:
+        """Prepares for an error handler's queries: frees the key before its first write, or now if none could run."""
         if not self.is_open or self.in_request_transaction:
             return
         if not self.is_enclosed and (self.guard.is_aborted or self.connection.needs_rollback):
@@ -174,6 +186,10 @@ class Exchange(Reservation):
             self.guard.before_write = self._free_key
 
     def _free_key(self) -> None:
+        """Undoes the reservation and the view's work, but keeps the atomic blocks open for an error handler.
+
+        The error handler's writes, such as an audit row, can then commit as they do without a key.
+        """
         connection = self.connection
         if self.is_enclosed and not self.guard.is_undone:  # The statement belongs to the application's block.
             return
@@ -185,16 +201,21 @@ class Exchange(Reservation):
         except Error:  # The connection is lost.
             return self._roll_back()
         self.is_key_freed = True
+        # Drops the on_commit callbacks of the undone work. hook[0] has the savepoints that were open at the time.
         connection.run_on_commit[:] = [hook for hook in connection.run_on_commit if base and base not in hook[0]]
         if not base:
             self._note_commit()
 
     def _handlers_transaction(self) -> object:
-        """Without a key, there would be one block fewer, and a statement outside any block would commit by itself."""
+        """Returns an object that identifies the transaction in which the next statement would run without a key.
+
+        Without a key, there would be one block fewer, and a statement outside any block would commit by itself.
+        """
         blocks = self.database.blocks()
         return object() if len(blocks) < 2 else blocks[0] if self.is_enclosed else blocks[1]
 
     def _settle(self, response: http.Response) -> None:
+        """Stores the response and commits if the rules allow it, and otherwise rolls back."""
         if self.has_failed(response):
             self.is_settled = True
         elif not self.connection.needs_rollback and self._holds_key(response) and self.settle(response):
@@ -212,7 +233,10 @@ class Exchange(Reservation):
         self._roll_back()
 
     def _note_completion(self) -> None:
-        """An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits."""
+        """Sets the outcome to "executed", now or when the enclosing block commits.
+
+        An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits.
+        """
         connection, self.report.outcome = self.connection, "executed"
         is_pending = connection.in_atomic_block and self.database.blocks() == connection.atomic_blocks
         if self.route.on_outcome is not None and self.is_adopted and is_pending:
@@ -221,7 +245,10 @@ class Exchange(Reservation):
             connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
 
     def _holds_key(self, response: http.Response) -> bool:
-        """Reserves a freed key again if a decorator's writes have turned the exception into a success."""
+        """Whether the transaction holds the key, so that the response can be stored.
+
+        Reserves a freed key again if a decorator's writes have turned the exception into a success.
+        """
         if self.is_key_freed and is_success(response.status):
             self.is_key_freed = False
             if not self.lost_writes and self.reserve(self._identity, None):
@@ -230,7 +257,7 @@ class Exchange(Reservation):
         return not self.is_key_freed
 
     def _roll_back(self) -> None:
-        """Keeps the writes of error handlers."""
+        """Ends the block without the key. After `_free_key`, it has only an error handler's writes, which commit."""
         if self.is_open:
             is_aborted, self.guard.is_watching = self.guard.is_aborted or self.connection.needs_rollback, False
             # An application's own block that is aborted would have been rolled back as well.
@@ -253,6 +280,7 @@ def status_of(error: BaseException) -> int:
 
 
 def _read(route: Route, response: Any) -> http.Response:
+    """Reads the whole response for storing, and gives a consumed stream its content back."""
     if getattr(response, "is_async", False):
         raise unsupported("an asynchronous streaming response cannot be read in the view's transaction")
     body = route.read_body(response)

@@ -1,4 +1,9 @@
-"""Keeps the transaction open until REST framework has finalized the response."""
+"""Keeps the transaction open until REST framework has finalized the response.
+
+It replaces two methods of the view instance. `finalize_response` commits, because the handler's result cannot be
+rendered, and so cannot be stored, before that. `handle_exception` reports an exception to the exchange, which would
+otherwise take the error response for the handler's own result.
+"""
 
 import sys
 from collections.abc import Callable
@@ -51,6 +56,7 @@ def replace(view: Any, response: Any) -> Any:
 
 
 def run(exchange: Exchange, view: Any, handler: Callable[[], Any]) -> Any:
+    """Runs the handler in the transaction. Raises `Replaced` for a replay or an error response of the package."""
     if exchange.runs == 0:
         _override(exchange, view)
     response = exchange.run(handler)
@@ -60,7 +66,7 @@ def run(exchange: Exchange, view: Any, handler: Callable[[], Any]) -> Any:
 
 
 def _override(exchange: Exchange, view: Any) -> None:
-    """Overrides two methods on the view instance, which serves only this request."""
+    """Makes handle_exception and finalize_response end the transaction. The view instance serves only this request."""
     handle_exception, finalize_response = view.handle_exception, view.finalize_response
 
     def handle(error: Exception) -> Any:

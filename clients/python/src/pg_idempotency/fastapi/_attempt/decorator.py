@@ -1,4 +1,8 @@
-"""mode="attempt" for FastAPI: the decorator that claims the key."""
+"""mode="attempt" for FastAPI: the decorator that claims the key.
+
+It replaces the endpoint with a wrapper that claims the key just before the handler. A dependency would claim it before
+FastAPI has finished validation, so a 422 response would use up the key.
+"""
 
 import asyncio
 import inspect
@@ -37,7 +41,10 @@ def current_attempt(request: Request) -> RouteAttempt | None:
 
 
 class _Context:
-    """`claim` is the result or the error of `_prepare`. FastAPI's own validation errors take precedence over it."""
+    """What the added dependency passes to the endpoint's wrapper, for one request.
+
+    `claim` is the result or the error of `_prepare`. FastAPI's own validation errors take precedence over it.
+    """
 
     def __init__(
         self, request: Request, route: Route, tasks: BackgroundTasks, report: Report, claim: _Claim | Exception | None
@@ -50,10 +57,15 @@ class _Context:
             self._note_key()
 
     def _note_key(self) -> None:
+        """Registers this adapter as the holder of the key, unless it has found none or an outer adapter holds it."""
         if self._claim and not self._nesting.holder:
             self._nesting.holder = self._route
 
     def pending_claim(self) -> _Claim | None:
+        """Returns the function that claims the key, or None if there is no key or an outer adapter has claimed it.
+
+        Raises the error of `_prepare`, or `ConfigurationError` if nested adapters conflict.
+        """
         try:
             self._nesting.check(self._request, self._route)
         except ConfigurationError:
@@ -72,6 +84,7 @@ class _Context:
         return self.exchange.running() if self.exchange and self.exchange.route else nullcontext()
 
     def returned(self, result: Any) -> Any:
+        """Returns the handler's result, and records whether background tasks will follow the response."""
         if self.exchange:
             self.exchange.has_background_tasks = bool(
                 self._tasks.tasks or isinstance(result, Response) and result.background
@@ -79,6 +92,7 @@ class _Context:
         return result
 
     def skip(self, skipped: Skipped) -> Response:
+        """Responds in place of the handler. Without `init_app`, nothing would handle `SkippedHandler`."""
         if self.exchange:
             raise SkippedHandler(skipped.response) from None
         return starlette_response(skipped.response)
@@ -136,7 +150,7 @@ async def _nothing() -> None:
 async def _prepare(
     route: Route, report: Report, request: Request, owner: object, sent: str | None, session: object
 ) -> _Claim | None:
-    """Returns None if the request is to run as it would without a key."""
+    """Reads the key and the fingerprint. Returns a function that claims the key, or None for an unprotected request."""
     if not route.applies(request.method, sent):
         return None
     exchange: AsgiExchange | None = request.scope.get(NAME)
@@ -158,7 +172,7 @@ async def _prepare(
 
 
 def _run(context: _Context, handler: Callable[[], Any]) -> Any:
-    """Runs in the handler's thread, which a timeout cannot cancel."""
+    """Claims the key on the event loop, and calls a `def` handler. Runs in its thread, which cannot be canceled."""
     try:
         with mapping_errors(context.exchange):
             if claim := context.pending_claim():
@@ -172,6 +186,7 @@ def _run(context: _Context, handler: Callable[[], Any]) -> Any:
 
 
 async def _run_async(context: _Context, handler: Callable[[], Awaitable[Any]]) -> Any:
+    """Claims the key, and calls an `async def` handler."""
     try:
         with mapping_errors(context.exchange):
             if claim := context.pending_claim():
@@ -183,7 +198,10 @@ async def _run_async(context: _Context, handler: Callable[[], Awaitable[Any]]) -
 
 
 async def _uninterrupted(claim: Coroutine[Any, Any, None]) -> None:
-    """A canceled statement may still commit. A claim that finishes can instead release the attempt."""
+    """Awaits the claim, which continues in the background if the request is canceled.
+
+    A canceled statement may still commit, and would leave the key in progress. A finished claim can be released.
+    """
     task = start_task(claim)
     task.add_done_callback(lambda _: task.cancelled() or task.exception())  # Nobody may be left to read it.
     await asyncio.shield(task)

@@ -1,4 +1,14 @@
-"""mode="attempt" for FastAPI: the outermost middleware, which stores the response."""
+"""mode="attempt" for FastAPI: the outermost middleware, which stores the response.
+
+It wraps these parts of the application:
+
+- `build_middleware_stack`, to add `StoreResponses` outside all other middleware, whenever that was added. Otherwise the
+  stored response could differ from the one that the client got.
+- The handler for 500 or `Exception`, which Starlette calls outside all middleware. Otherwise its 4xx response could
+  tell the client that nothing happened, although an earlier run may have acted.
+- ASGI `send`, to delay the end of the response. Otherwise an immediate retry would find the key in progress.
+- ASGI `receive`, to delay a disconnect. Otherwise Starlette would cancel a stream that the retry needs.
+"""
 
 import asyncio
 import math
@@ -32,7 +42,10 @@ key_headers: set[bytes | None] = set()
 
 
 class SkippedHandler(HTTPException):
-    """Tracing does not count an HTTPException with status 200 as an error."""
+    """Carries a replay or an error response past the handler's outer decorators.
+
+    Tracing does not count an HTTPException with status 200 as an error.
+    """
 
     def __init__(self, response: http.Response) -> None:
         super().__init__(response.status if is_server_error(response.status) else 200, "the handler was skipped")
@@ -40,6 +53,7 @@ class SkippedHandler(HTTPException):
 
 
 def init_app(app: FastAPI) -> None:
+    """Arranges for the two middleware classes to be added when the application builds its middleware stack."""
     build = app.build_middleware_stack
 
     def build_with_middleware() -> ASGIApp:
@@ -58,12 +72,13 @@ def init_app(app: FastAPI) -> None:
 
 
 class _CatchAll:
-    """Starlette calls the handler for all exceptions outside any middleware, but an exchange may need its status."""
+    """Wraps the application's handler for all exceptions, so that `StoreResponses` can call it before Starlette."""
 
     def __init__(self, handler: Callable[..., Any]) -> None:
         self._handler = handler
 
     async def handle(self, request: Request, error: Exception) -> Any:
+        """Calls the application's handler, unless the exchange already has its response from an earlier call."""
         exchange = request.scope.get(NAME)
         if exchange and exchange.error_response:
             return exchange.error_response
@@ -88,6 +103,7 @@ class ObserveRoute:
             return await self.app(scope, receive, send)
 
         async def limited() -> Message:
+            """Receives a message, and enforces `max_request_bytes`."""
             nonlocal size
             message = await receive()
             exchange.received = size = size + len(message.get("body", b""))
@@ -95,6 +111,7 @@ class ObserveRoute:
             return message
 
         async def noted(message: Message) -> None:
+            """Sends a message, and records the status and the header names before middleware changes them."""
             if message["type"] == "http.response.start":
                 exchange.awaits_route = False
                 if exchange.attempt and not exchange.original:
@@ -111,6 +128,8 @@ class ObserveRoute:
 
 
 class StoreResponses:
+    """The outermost middleware, which runs each write request with an `AsgiExchange`."""
+
     def __init__(self, app: ASGIApp, catch_all: Callable[..., Any] | None) -> None:
         self.app, self.catch_all = app, catch_all
 
@@ -124,10 +143,12 @@ class StoreResponses:
         await self._serve(scope, exchange)
 
     async def _serve(self, scope: Scope, exchange: "AsgiExchange") -> None:
+        """Runs the application, ends the exchange, and waits for the outcome to be recorded unless canceled."""
         try:
             await self.app(scope, exchange.receive, exchange.send)
         except Exception as error:
             try:
+                # The error handler's status decides whether its response must be withheld.
                 if self.catch_all and exchange.is_open and exchange.attempt and exchange.attempt.may_have_acted:
                     exchange.expect(await self.catch_all(Request(scope), error))
             finally:
@@ -143,7 +164,11 @@ class StoreResponses:
 
 
 async def _outlasting_disconnect(work: Coroutine[Any, Any, None], exchange: "AsgiExchange") -> None:
-    """Uses another task, because some servers, such as gunicorn's ASGI worker, cancel a request after a disconnect."""
+    """Runs `work` in another task, which may finish a claimed attempt after the client has disconnected.
+
+    Some servers, such as gunicorn's ASGI worker, cancel a request after a disconnect. Any other cancellation is passed
+    on at once.
+    """
     context = copy_context()
     task = asyncio.create_task(work, context=context)
     try:
@@ -164,7 +189,14 @@ async def _outlasting_disconnect(work: Coroutine[Any, Any, None], exchange: "Asg
 
 
 class AsgiExchange(Exchange):
-    """Messages pass through unchanged unless a route claims the key."""
+    """Adapts `Exchange` to ASGI. Messages pass through unchanged unless a route claims the key.
+
+    - `awaits_route`: the route is running and has not responded, so a response now is that of a middleware.
+    - `_is_complete`, `_is_gone`: the last body message has arrived; the client has disconnected.
+    - `error_response`: what Starlette is to send for an unhandled exception.
+    - `_held`: the last messages of the response. The task `_sender` sends them once `_may_send` is set.
+    - `_may_disconnect`: is set when the application may learn of a disconnect.
+    """
 
     def __init__(self, receive: Receive, send: Send) -> None:
         super().__init__()
@@ -179,6 +211,7 @@ class AsgiExchange(Exchange):
         self._may_disconnect, self._may_send = asyncio.Event(), asyncio.Event()
 
     async def receive(self) -> Message:
+        """The application's ASGI `receive`. During an attempt, it delays a disconnect until the response ends."""
         message = {"type": "http.disconnect"} if self._is_gone else await self._receive()
         if message["type"] == "http.disconnect":
             self._is_gone = True
@@ -191,13 +224,17 @@ class AsgiExchange(Exchange):
         return message
 
     async def has_lost_client(self) -> bool:
-        """Call this only after the body has been read."""
+        """Polls for a disconnect. This consumes a message, so call it only after the body has been read."""
         with suppress(TimeoutError):
             async with asyncio.timeout(0):
                 self._is_gone = self._is_gone or (await self._receive())["type"] == "http.disconnect"
         return self._is_gone
 
     async def send(self, message: Message) -> None:
+        """The application's ASGI `send`. Copies and forwards the response of an attempt, but holds back its end.
+
+        If the exchange has a replacement, that is sent instead, and the application's messages are discarded.
+        """
         is_start, is_body = (message["type"] == f"http.response.{kind}" for kind in ("start", "body"))
         if is_start and not (self.route or self.replacement):
             self.start(message["status"], ())
@@ -236,6 +273,7 @@ class AsgiExchange(Exchange):
             self.error_response = Response(body, status, dict(headers))
 
     async def _replace(self, response: http.Response) -> None:
+        """Sends a replacement. If it stands for the handler's response, it first waits for the outcome's record."""
         head = {"type": "http.response.start", "status": response.status, "headers": encoded(response.headers)}
         self._held += head, {"type": "http.response.body", "body": response.body}
         if self.is_withheld:
@@ -251,6 +289,7 @@ class AsgiExchange(Exchange):
         await asyncio.sleep(0)
 
     async def finish(self, error: Exception | None) -> None:
+        """Ends the exchange, waits for the outcome to be recorded, and sends the held messages."""
         if not (error or self._is_complete):
             self.mark_failed("no complete response")
         self.end(error)
@@ -261,10 +300,12 @@ class AsgiExchange(Exchange):
         await (self._sender or self._flush())
 
     def abort(self, error: BaseException) -> None:
+        """Ends the exchange of a canceled request, without waiting."""
         self.end(error)
         self._may_send.set()
 
     async def _send_held(self) -> None:
+        """Sends the held messages once the outcome is recorded, or after a grace period if recording has not begun."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_TASKS_GRACE if self.has_background_tasks else _EXIT_GRACE):
                 await self._may_send.wait()
@@ -278,6 +319,7 @@ class AsgiExchange(Exchange):
                 await self._send(self._held.pop(0))
 
     async def _forward(self, message: Message) -> None:
+        """Sends a message. Ignores a disconnect for as long as the response can still be stored."""
         try:
             await self._send(message)
         except OSError:  # The client has gone, but its retry needs the response.

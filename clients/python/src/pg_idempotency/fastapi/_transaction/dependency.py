@@ -1,4 +1,8 @@
-"""Runs a FastAPI route in the transaction that stores its key."""
+"""Runs a FastAPI route in the transaction that stores its key.
+
+A dependency with `yield` reserves the key before the handler, and reports the handler's end to the request's
+`Exchange`. It cannot see the response, so `middleware.py` stores that and commits.
+"""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -36,6 +40,7 @@ def init_app(app: FastAPI) -> None:
 
 
 def dependency(route: Route, get_session: Callable[..., object], scope: Callable[..., object]) -> params.Depends:
+    """Returns the dependency that protects routes with these options."""
     scheduling.install()
     # Threads that wait for a connection must not occupy those that the connections' handlers need.
     connecting = anyio.CapacityLimiter(40)
@@ -48,6 +53,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         sent: Annotated[str | None, Depends(sent_key(route))],
         tasks: BackgroundTasks,
     ) -> AsyncIterator[None]:
+        """Enters `protecting`, or defers that until the adapter of the route class has run."""
         if not isinstance(request, Request):  # A router's dependencies also run for its WebSockets.
             yield
             return
@@ -63,6 +69,10 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
     async def protecting(
         request: Request, owner: object, session: Any, sent: str | None, tasks: BackgroundTasks
     ) -> AsyncIterator[None]:
+        """Reserves the key and yields to the handler, or raises `Replayed` if the key has a stored response.
+
+        Only yields if the request is unprotected, or if an outer adapter already holds the key.
+        """
         exchange, nesting = Exchange.of(request), Nesting.of(request)
         try:
             nesting.check(request, route)
@@ -93,6 +103,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
             exchange.report = exchange.report or report
             if not isinstance(error, Replayed):
                 report.outcome = "rejected"
+            # FastAPI's 422 for an earlier dependency takes precedence over this error.
             if not isinstance(error, Replayed | RequestValidationError):
                 dependencies.check_earlier()
             report.note_error(error)
@@ -120,7 +131,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
 def _prepare(
     route: Route, report: Report, request: Request, owner: object, sent: str | None, session: Any
 ) -> SessionReservation | None:
-    """Returns None if the request is to run as it would without a key."""
+    """Checks the key and the session, and creates the reservation. Returns None for an unprotected request."""
     report.key = route.key(owner, sent)
     if not report.key:
         return None
@@ -148,6 +159,7 @@ def _sync_session(session: Any) -> Any:
 
 
 async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
+    """Waits for a slot under the concurrency limit for this kind of handler and pool, if there is one."""
     bind, transaction = reservation.bind, reservation.session.get_transaction()
     if not bind.dialect.is_async and (loop := exchange.schedule.loop):
         loop.note_protected(reservation.name)
@@ -161,7 +173,7 @@ async def _await_turn(request: Request, exchange: Exchange, reservation: Session
 
 
 async def _discarded_response(_request: Request, _error: Exception) -> Response:
-    """Keeps a replay from the application's handlers for HTTPException."""
+    """Handles `Replayed`, so that the application's handlers for HTTPException do not. The result is never sent."""
     return Response()
 
 

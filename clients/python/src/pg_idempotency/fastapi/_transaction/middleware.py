@@ -1,4 +1,23 @@
-"""The middleware that holds a response back until COMMIT."""
+"""The middleware that holds a response back until COMMIT.
+
+It replaces the ASGI `send` and `receive` of the route. FastAPI sends a response before the dependencies exit, so
+without it a client could see a success whose transaction then fails to commit.
+
+`HoldResponses` creates an `Exchange` for every request. For a keyed request, the dependency in `dependency.py` calls
+`hold` and reserves the key. The events then occur in one of these orders:
+
+1. Replay, or an error of the package: `replacement` is set, `send` discards the application's response, and
+   `HoldResponses` sends the replacement.
+2. The handler returns: `send` buffers the response, `_complete` commits or rolls back, and `release` sends it.
+   `handler_returned` follows, and has nothing left to do.
+3. The handler returns, but a dependency may still write or commit: `_complete` leaves the response in `held`. After the
+   dependencies have exited, `HoldResponses` calls `release`, which ends the transaction and sends the response.
+4. The handler raises an exception: `handler_raised` rolls back, and the error handler's response passes through. If
+   there are writes that this response could keep, the transaction stays open, and the request continues as in 2 or 3.
+5. The request is canceled, or its response exceeds `response_timeout`: `cancel` rolls back.
+
+Every order ends with `close`. In orders 2 to 4, a failure before the response has started can lead to order 1.
+"""
 
 import math
 import threading
@@ -42,7 +61,28 @@ class Replayed(HTTPException):
 
 
 class Exchange:
-    """One request and its response. Messages pass through unchanged unless a reservation is open."""
+    """One request and its response. Messages pass through unchanged unless a reservation is open.
+
+    Attributes:
+
+    - `scope`, `server_receive`, `_send`: the ASGI arguments that the middleware was called with.
+    - `schedule`: gives the request its own threads while its transaction is open.
+    - `app`, `task`: the application and the task of the middleware, which `hold` compares with the route's.
+    - `received`, `max_request_bytes`: the bytes of the request body so far, and their limit.
+    - `maps_errors`: the request has used a key or a fingerprint, so the package's errors become problem+json.
+    - `started`: the response is being passed to the server, and can no longer be replaced.
+    - `session`, `reservation`: the route's Session or AsyncSession, and its transaction. None until `hold`.
+    - `report`: the event for `on_outcome`. An invalid key has a report but no reservation.
+    - `replacement`: a replay or an error response, which is sent instead of the application's response.
+    - `head`, `body`: the buffered "http.response.start" message and body. Empty until the application responds.
+    - `held`: the complete response, from `_complete` until `release`.
+    - `timeout`: cancels the application if the body does not end within `response_timeout` after `head`.
+    - `is_canceled`: `cancel` has taken over the rollback, so `close` must not use the session.
+    - `lock`: held during work on a synchronous session, so that a rollback cannot run concurrently with it.
+    - `tasks`: the request's background tasks.
+    - `has_exit_code`: a dependency may write after its `yield`, so the response should wait for it.
+    - `turn`: holds the request's slot under the concurrency limits of `scheduling`, until the transaction ends.
+    """
 
     def __init__(self, scope: Scope, receive: Receive, send: Send, schedule: Schedule) -> None:
         self.scope, self.server_receive, self._send, self.schedule = scope, receive, send, schedule
@@ -56,14 +96,11 @@ class Exchange:
         self.head: Message = {}
         self.body = bytearray()
         self.held: http.Response | None = None
-        """A complete response that waits for the application's dependencies to exit."""
         self.timeout = anyio.CancelScope()
         self.is_canceled, self.lock = False, threading.Lock()
         self.tasks: BackgroundTasks | None = None
         self.has_exit_code = False
-        """Whether a dependency may write after its `yield`, so that the response should wait for it."""
         self.turn = AsyncExitStack()
-        """Is closed when the request no longer needs its connection."""
 
     @staticmethod
     def of(request: Request) -> "Exchange":
@@ -73,6 +110,7 @@ class Exchange:
         return exchange
 
     def hold(self, request: Request, session: Any, reservation: SessionReservation) -> None:
+        """Attaches the reservation, so that `send` buffers the response while the transaction is open."""
         # @app.middleware runs the route in another task, which can end before its response arrives here.
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
             raise setup_error(_MOUNTED)
@@ -83,7 +121,10 @@ class Exchange:
         self.scope["extensions"] = {name: extensions[name] for name in extensions if name != "http.response.pathsend"}
 
     async def run(self, work: Callable[[], T], limiter: anyio.CapacityLimiter | None = None) -> T:
-        """Runs database work. Only work that waits for `limiter` can be canceled by a cancel scope."""
+        """Runs synchronous database work: through an AsyncSession, directly on the event loop, or in a thread.
+
+        A cancel scope can interrupt the work only if `limiter` is given. Commits and rollbacks pass none.
+        """
         with anyio.CancelScope(shield=not limiter):
             if hasattr(self.session, "run_sync"):
                 result: T = await self.session.run_sync(lambda _: work())
@@ -100,6 +141,7 @@ class Exchange:
             return work()
 
     async def close(self) -> None:
+        """Rolls back unless committed, and frees the request's concurrency slot. Can be called repeatedly."""
         self.timeout.deadline = math.inf
         if self.reservation:
             self.reservation.guard.leave()
@@ -128,6 +170,7 @@ class Exchange:
             await self.run(partial(_interrupt_and_close, reservation))
 
     async def handler_raised(self, error: BaseException) -> None:
+        """Handles an exception that reaches the dependency: rolls back, unless the error response must decide."""
         if not isinstance(error, Exception):
             return await self.cancel()
         reservation = self.reservation
@@ -136,13 +179,15 @@ class Exchange:
             if reservation and not self.replacement and not self.head:
                 reservation.note_exception()
                 await self.run(partial(reservation.fail, error, _status(error)))
+                # An error handler can still turn the exception into a success that keeps the writes.
                 if reservation.is_open:
                     return
             elif reservation and not self.head:
-                reservation.guard.blocks_late_sql = True
+                reservation.guard.blocks_sql = True
         await self.close()
 
     async def handler_returned(self) -> None:
+        """Rolls back if the dependency exits normally although no complete response has reached `send`."""
         if self.reservation and self.reservation.is_open and not self.held:
             await self.close()
             if not self.head:
@@ -150,16 +195,19 @@ class Exchange:
                 self.map_error(setup_error(too_old("fastapi", "0.118") or _MOUNTED))
 
     def map_error(self, error: Exception) -> None:
+        """Replaces the response with problem+json, if the package knows the error and nothing has been sent."""
         if not self.started:
             self.replacement = self.replacement or http.problem(error)
 
     async def receive(self) -> Message:
+        """The application's ASGI `receive`. Raises `RequestTooLargeError` once the body exceeds the limit."""
         message = await self.server_receive()
         self.received += len(message.get("body", b""))
         check_request_size(self.received, self.max_request_bytes)
         return message
 
     async def send(self, message: Message) -> None:
+        """The application's ASGI `send`. Buffers the response while the transaction is open, and else forwards it."""
         if self.replacement:
             return
         reservation, is_start = self.reservation, message["type"] == "http.response.start"
@@ -174,6 +222,7 @@ class Exchange:
             else:
                 await self._complete(reservation)
         else:
+            # The handler's transaction has already ended. If it rolled back, no success may be sent.
             if reservation and reservation.guard.connection and is_start:
                 try:
                     reservation.check_status(message["status"])
@@ -183,12 +232,13 @@ class Exchange:
             await self.server_send(message)
 
     async def server_send(self, message: Message) -> None:
+        """Sends a message to the server, and calls `on_outcome` before the first one."""
         if self.report and message["type"] == "http.response.start":
             self.report.end(message["status"])
         await self._send(message)
 
     async def release(self) -> None:
-        """Sends a held response."""
+        """Ends the transaction of a held response, runs the after_commit callbacks, and sends the response."""
         if not (self.held and self.reservation):
             return
         if self.reservation.is_open:
@@ -202,6 +252,7 @@ class Exchange:
         await self.server_send({"type": "http.response.body", "body": response.body})
 
     async def _complete(self, reservation: SessionReservation) -> None:
+        """Passes the complete response to the reservation, and sends it if that has ended the transaction."""
         self.timeout.deadline = math.inf
         self.schedule.check_committing_thread()
         response = http.Response(self.head["status"], decoded(self.head.get("headers", ())), bytes(self.body))
@@ -216,6 +267,7 @@ class Exchange:
             await self.release()
 
     async def _finish(self, work: Callable[[], None]) -> None:
+        """Runs a step that may commit. If that fails with a known error, an error response replaces the handler's."""
         try:
             await self.run(work)
         except Exception as error:
@@ -224,6 +276,7 @@ class Exchange:
 
 
 def _status(error: Exception) -> int | None:
+    """Returns the status that FastAPI sends for an exception by default, or None for an unexpected exception."""
     if isinstance(error, StarletteException):
         return error.status_code
     return 422 if isinstance(error, RequestValidationError) else None
@@ -235,6 +288,8 @@ def _interrupt_and_close(reservation: SessionReservation) -> None:
 
 
 class HoldResponses:
+    """ASGI middleware that runs each HTTP request with an `Exchange`, and then sends its held or replaced response."""
+
     def __init__(self, app: ASGIApp) -> None:
         self.app = app
 

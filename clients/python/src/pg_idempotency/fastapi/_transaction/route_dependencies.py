@@ -1,4 +1,8 @@
-"""The dependencies of the current route, which FastAPI does not reveal to a dependency."""
+"""The dependencies of the current route, which FastAPI does not reveal to a dependency.
+
+This module reads FastAPI's dependency tree, and changes nothing. It prevents a replay after a skipped permission check,
+writes on a second session, and a COMMIT that precedes a dependency's last writes.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
@@ -21,7 +25,7 @@ _MAX_INSPECTED = 4096
 
 
 class Dependencies:
-    """`own` is the function of the calling dependency."""
+    """The dependency tree of one request. `own` is the function of the calling dependency."""
 
     def __init__(self, request: Request, own: Callable[..., object]) -> None:
         self.request, self.own = request, own
@@ -38,7 +42,10 @@ class Dependencies:
             raise RequestValidationError([error for each in order for error in self._errors(each)])
 
     def inspect(self, session: object, known: Inspected) -> bool:
-        """Calls `_check_single_session` and returns `_have_exit_code`, once for each route without overrides."""
+        """Rejects a second session, and returns whether a dependency may write after its `yield`.
+
+        `session` is the function of the session dependency. `known` caches the result unless there are overrides.
+        """
         route = route_dependant(self.request.scope)
         if not self.overrides and id(route) in known:
             return known[id(route)][1]
@@ -55,6 +62,7 @@ class Dependencies:
         is_later = False
         for branch in self._tree.dependencies:
             children = list(self._walk(branch))
+            # A branch has a name if it is a parameter of the handler.
             for child in children if is_later or branch.name is not None else ():
                 if child.call == session and (not child.use_cache or dependency_cache_key(child) not in shared):
                     raise unsupported(
@@ -83,6 +91,7 @@ class Dependencies:
 
     @cached_property
     def _tree(self) -> Dependant:
+        """The root of the route's dependencies, which must include the calling dependency."""
         tree: Dependant = route_dependant(self.request.scope)
         if not any(each.call is self.own for each in self._walk(tree)):
             raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
@@ -95,11 +104,13 @@ class Dependencies:
         yield dependant
 
     def _effective(self, dependant: Dependant) -> Dependant:
+        """Applies `app.dependency_overrides` to a dependency."""
         if self.overrides and dependant.call in self.overrides:
             return utils.get_dependant(path=dependant.path or "", call=self.overrides[dependant.call])
         return dependant
 
     def _errors(self, dependant: Dependant) -> list[Any]:
+        """Returns the validation errors of a dependency's path, query, header and cookie parameters."""
         request, effective = self.request, self._effective(dependant)
         sources: Any = (
             (effective.path_params, request.path_params),
@@ -111,6 +122,7 @@ class Dependencies:
 
 
 def _generator_code(call: Any) -> CodeType | None:
+    """Returns the code of a dependency with `yield`, or else None. It may be a partial or a callable object."""
     for function in unwrap(getattr(call, "func", call)), type(call).__call__:
         if isgeneratorfunction(function) or isasyncgenfunction(function):
             return function.__code__

@@ -41,12 +41,14 @@ class BlockedLoop:
         self._protected: set[str] = set()
 
     def note_blocker(self, name: str) -> None:
+        """Records the first code that runs a blocking query on the loop, and warns for each protected route so far."""
         if not self._blocker and asyncio.current_task() not in self.lifespans:
             self._blocker = name
             for protected in sorted(self._protected):
                 report_event_loop(protected, name)
 
     def note_protected(self, name: str) -> None:
+        """Records a protected route with a synchronous session, and warns if some code has blocked the loop."""
         if self._blocker and name not in self._protected:
             report_event_loop(name, self._blocker)
         self._protected.add(name)
@@ -56,7 +58,10 @@ _loops: WeakKeyDictionary[asyncio.AbstractEventLoop, BlockedLoop] = WeakKeyDicti
 
 
 def watch_loop(scope: Scope) -> BlockedLoop | None:
-    """Call this for each ASGI scope. Earlier statements, as during the import, do not count. Returns None in Trio."""
+    """Returns the running loop's `BlockedLoop`, or None in Trio. Call it for each ASGI scope.
+
+    Statements before the first call, as during the import, cause no warning.
+    """
     if not (loop := running_loop()):
         return None
     watched = _loops.get(loop) or _loops.setdefault(loop, BlockedLoop())
@@ -74,7 +79,10 @@ class Schedule:
         self._threads: anyio.CapacityLimiter | None = None
 
     def check_committing_thread(self) -> None:
-        """Call this on the loop. The handler's next call of another thread pool could wait for blocked requests."""
+        """Warns if the handler has committed in a thread that is neither the event loop's nor AnyIO's.
+
+        Call this on the loop. The handler's next call of another thread pool could wait for blocked requests.
+        """
         if self.loop and self.reservation and (thread := self.reservation.committing_thread):
             if thread is not current_thread() and not type(thread).__module__.startswith("anyio."):
                 report_shared_threads(self.reservation.name)
@@ -84,7 +92,10 @@ class Schedule:
         return bool(self.reservation and self.reservation.is_open)
 
     def threads(self) -> anyio.CapacityLimiter:
-        """The pool, or else `within_thread_limit`, limits how many requests use such threads."""
+        """Returns this request's own thread limiter, which has the size of AnyIO's default limiter.
+
+        The connection pool, or else `within_thread_limit`, limits how many requests have one.
+        """
         if not self._threads:
             self._threads = anyio.CapacityLimiter(to_thread.current_default_thread_limiter().total_tokens)
         return self._threads
@@ -95,6 +106,7 @@ current: ContextVar[Schedule | None] = ContextVar("pg_idempotency_schedule", def
 
 @cache
 def install() -> None:
+    """Wraps anyio.to_thread.run_sync once, so that a request in a transaction uses its own thread limiter."""
     run_sync = to_thread.run_sync
 
     @wraps(run_sync)
@@ -108,6 +120,7 @@ def install() -> None:
 
 @event.listens_for(Engine, "before_cursor_execute")
 def _note_blocking(connection: Connection, *_: object) -> None:
+    """Detects a synchronous PostgreSQL query that runs on the event loop."""
     if not connection.dialect.is_async and (loop := running_loop()) and (watched := _loops.get(loop)):
         if is_postgresql_dialect(connection.dialect):
             watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else OUTSIDE)
@@ -124,13 +137,17 @@ def leaving_a_connection(pool: Any) -> AbstractAsyncContextManager[None]:
 
 
 def within_thread_limit(pool: Pool) -> AbstractAsyncContextManager[None]:
-    """Without a key, AnyIO's thread limit is all that bounds the synchronous handlers of a pool without a limit."""
+    """Admits only as many requests as AnyIO has threads, if the connection pool has no limit.
+
+    Keyed requests bypass AnyIO's thread limit, so nothing else would limit their connections.
+    """
     threads = to_thread.current_default_thread_limiter().total_tokens
     return nullcontext() if pool_capacity(pool) or threads == math.inf else _turn(pool, int(threads), _TURN_TIMEOUT)
 
 
 @asynccontextmanager
 async def _turn(pool: Pool, limit: int, timeout: float) -> AsyncIterator[None]:
+    """Holds one of the pool's `limit` slots during the block. After `timeout` seconds, continues without a slot."""
     if (turns := _turns.get(None)) is None:
         _turns.set(turns := WeakKeyDictionary())
     semaphore = turns.setdefault(pool, anyio.Semaphore(limit))

@@ -1,4 +1,11 @@
-"""Runs a Flask view in the transaction that stores its key."""
+"""Runs a Flask view in the transaction that stores its key.
+
+The decorator reserves the key, and an after_this_request function commits once Flask has built the response. Flask's
+signals end the transaction of a request that does not get that far.
+
+The module also wraps the application's `handle_user_exception`. Otherwise an error handler would run in the failed
+view's transaction, where its queries could fail and its writes would be rolled back.
+"""
 
 from collections.abc import Callable
 from functools import partial, wraps
@@ -42,6 +49,8 @@ _RUNNING = "pg_idempotency.running"
 def protect(
     view: Callable[..., Any], route: Route, session: Callable[[], Session], scope: Callable[[], Owner]
 ) -> Callable[..., Any]:
+    """Wraps a view so that it runs in the key's transaction, or is skipped for a replay."""
+
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         handler = partial(current_app.ensure_sync(view), *args, **kwargs)
@@ -67,6 +76,7 @@ def protect(
 
 
 def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[], Owner]) -> SessionReservation | None:
+    """Checks the key and the session, and creates the reservation. Returns None for an unprotected request."""
     sent = route.sent_key(request.method, request.headers.get)
     if not route.applies(request.method, sent):
         return None
@@ -88,6 +98,7 @@ def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[
 
 
 def _begin(reservation: SessionReservation) -> http.Response | None:
+    """Reserves the key and schedules `_finish`, or returns the stored response."""
     _notice_error_handlers(current_app)
     if _IDENTITY not in request.environ:  # The body is read before a connection is taken.
         request.environ[_IDENTITY] = fingerprint(reservation.route.max_request_bytes)
@@ -101,6 +112,7 @@ def _begin(reservation: SessionReservation) -> http.Response | None:
 
 
 def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
+    """Calls the view. Rolls back after an interruption or a known error, and leaves other exceptions to Flask."""
     reservation.raised, request.environ[_RUNNING] = False, True
     try:
         return handler()
@@ -117,6 +129,7 @@ def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
 
 
 def _finish(reservation: SessionReservation, response: Any) -> Any:
+    """Commits or rolls back, unless that must wait for the teardown. Returns the response, or an error in its place."""
     if request.environ.get(_RESERVATION) is not reservation:
         return response
     try:
@@ -141,13 +154,14 @@ def open_reservation() -> SessionReservation | None:
 
 
 def _close() -> None:
+    """Rolls back unless committed. The reservation stays on the request, so `_finish` still checks the response."""
     if reservation := request.environ.get(_RESERVATION):
         reservation.close()
         reservation.guard.leave()
 
 
 def _discard() -> None:
-    """Ends the reservation, when it has no more say in the response."""
+    """Closes the reservation and removes it from the request, so that `_finish` leaves the response alone."""
     _close()
     request.environ.pop(_RESERVATION, None)
 
@@ -162,7 +176,10 @@ finders.append(_guard_of_request)
 
 
 def _notice_error_handlers(app: Flask) -> None:
-    """Flask has no signal for an exception that it passes to an error handler."""
+    """Wraps handle_user_exception once, to tell the reservation of an exception before its error handler runs.
+
+    Flask has no signal for an exception that it passes to an error handler.
+    """
     if app.extensions.setdefault(__name__, first := object()) is not first:
         return
     handle = app.handle_user_exception
@@ -183,7 +200,7 @@ def _notice_error_handlers(app: Flask) -> None:
 
 @got_request_exception.connect
 def _unhandled_exception(_app: object, **_: object) -> None:
-    """Flask skips after_this_request when it propagates an exception."""
+    """Rolls back after an unhandled exception. Flask skips after_this_request when it propagates one."""
     if reservation := open_reservation():
         reservation.raised = True
         _close()
@@ -203,6 +220,7 @@ def _torn_down(_app: object, exc: object = None, **_: object) -> None:
 
 @request_finished.connect
 def _hold(app: Flask, response: Response, **_: object) -> None:
+    """Delays the response until after the teardown if the transaction is still open, and else reports the outcome."""
     if reservation := open_reservation():
         send_after_teardown(app, response, reservation)
     elif report := request.environ.get(_REPORT):
@@ -210,6 +228,7 @@ def _hold(app: Flask, response: Response, **_: object) -> None:
 
 
 def _read(route: Route, response: Response) -> http.Response:
+    """Reads the whole response for storing, and replaces its consumed body with the bytes."""
     try:
         body = route.read_body(response.iter_encoded())
     finally:
@@ -222,13 +241,17 @@ def _read(route: Route, response: Response) -> http.Response:
 
 
 def raise_mapped(error: Exception) -> NoReturn:
+    """Aborts the request with the error's problem+json response, or raises the error if it has none."""
     if problem := http.problem(error):
         _respond(problem)
     raise error
 
 
 def _respond(source: http.Response) -> NoReturn:
-    """Skips outer decorators, whose changes a stored response already contains, and overrides error handlers."""
+    """Aborts the request with this response.
+
+    Skips outer decorators, whose changes a stored response already contains, and overrides error handlers.
+    """
     response = _flask_response(source)
     after_this_request(lambda _: response)
     abort(response)

@@ -1,4 +1,8 @@
-"""Holds a response until Flask's teardown functions, which may commit the session, have run."""
+"""Holds a response until Flask's teardown functions, which may commit the session, have run.
+
+It replaces the response's `__call__`, through a temporary subclass. Flask would otherwise pass the status to the server
+before the teardown, and a client could see a success whose writes are never committed.
+"""
 
 import weakref
 from collections.abc import Callable, Iterator
@@ -16,13 +20,18 @@ from ..._transaction.session import SessionReservation
 
 
 def send_after_teardown(app: Flask, response: Any, reservation: SessionReservation) -> None:
-    """Flask calls the response before the teardown, but WSGI lets its headers wait for the first iteration."""
+    """Makes the response commit and start only when the server reads its body.
+
+    Flask calls the response before the teardown, but WSGI lets its headers wait for the first iteration.
+    """
     response.idempotency_body = partial(_Body, app, reservation)
     response.__class__ = _deferring(response.__class__)
 
 
 @cache
 def _deferring(base: Any) -> type:
+    """Returns a subclass of a response class whose first call restores the class, and returns a `_Body`."""
+
     def call(response: Any, environ: Any, start_response: Any) -> object:
         response.__class__ = base
         return vars(response).pop("idempotency_body")(response, environ, start_response)
@@ -31,11 +40,14 @@ def _deferring(base: Any) -> type:
 
 
 def _close(reservation: SessionReservation) -> None:
+    """Rolls back and reports a failure, unless the request has already committed or reported its outcome."""
     reservation.close()
     reservation.report.end(500)
 
 
 class _Body:
+    """A WSGI body that ends the transaction when the server starts reading it, and then sends the response."""
+
     def __init__(
         self, app: Flask, reservation: SessionReservation, response: Response, environ: Any, start_response: Any
     ) -> None:
@@ -53,6 +65,7 @@ class _Body:
             yield from body
 
     def _conclude(self) -> Response:
+        """Ends the transaction and runs the after_commit callbacks. Returns the response, or an error in its place."""
         try:
             # A test may have pushed an application context, whose teardown is then still to come.
             self.reservation.conclude(cleanup_is_over=not has_app_context())
@@ -67,6 +80,7 @@ class _Body:
         return self.response
 
     def _error_response(self, error: Exception) -> Response:
+        """Returns the response for a failed commit. It keeps the CORS headers, so that a browser can read it."""
         if problem := http.problem(error):
             response = Response(problem.body, problem.status, problem.headers)
         else:
