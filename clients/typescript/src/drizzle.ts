@@ -34,6 +34,7 @@ export function fromDrizzle<Tx extends Executor>(db: {
   return driver;
 }
 
+/** Runs `work` in a Drizzle transaction. On node-postgres, it also keeps `work` from ending that transaction. */
 async function transact<Tx extends Executor, T>(
   db: { transaction<R>(work: (tx: Tx) => Promise<R>): Promise<R> },
   work: (tx: Tx, query: Query) => Promise<T>,
@@ -67,6 +68,7 @@ function sessionOf(tx: object): { client: ClientBase } | undefined {
   throw new ConfigurationError('fromDrizzle() does not support this release of drizzle-orm; pass its pool instead');
 }
 
+/** Runs a statement with $n placeholders through Drizzle, which accepts parameters only in its `sql` template. */
 async function execute(tx: Executor, text: string, values: (string | null)[]): Promise<Row[]> {
   // Quoted identifiers are split off whole, because a schema name may contain "$1".
   const pieces = values.length ? text.split(/("[^"]*"|\$\d+)/) : [text];

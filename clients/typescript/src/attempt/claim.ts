@@ -74,7 +74,7 @@ const BEGUN = OUTCOME.and({ provider_key: 'provider_key', attempt: 'attempt' });
 const UNSETTLED =
   'an earlier request with this idempotency key may have had an effect, so its outcome is not known yet';
 
-/** The request refers to this object, so it shows nothing of the claim, and its functions are bound, not closures. */
+/** The handler's view of a claim. It is reachable from the request, so it keeps the claim private from loggers. */
 class Attempt implements RouteAttempt {
   readonly notPerformed: () => void;
   readonly providerResponded: () => void;
@@ -155,12 +155,18 @@ export class Claim {
     }
   }
 
-  /** Call it before `start`. Withholding a refusal helps only if someone will find out what the earlier run did. */
+  /**
+   * Decides whether this run's refusals must be withheld. Call it before `start`. Withholding a refusal helps only if
+   * someone will find out what the earlier run did.
+   */
   async readContract(): Promise<void> {
     this.withholdsRefusals = this.owner.mayHaveActed && (await this.owner.needsReconciliation());
   }
 
-  /** Call it just before the handler. `outerHeaders` are the response headers that middleware has already set. */
+  /**
+   * Attaches the attempt to the request, and starts the renewals and the timeout. Call it just before the handler.
+   * `outerHeaders` are the response headers that middleware has already set.
+   */
   start(request: object, row: Row, outerHeaders: HeaderList): void {
     const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
     const { key, mayHaveActed } = this.owner;
@@ -172,6 +178,7 @@ export class Claim {
     this.lease.start(false);
   }
 
+  /** Records the handler's call of `notPerformed` or `providerResponded`. */
   declare(fact: 'isNotPerformed' | 'hasProviderResponded'): void {
     this[fact] = true;
   }
@@ -230,12 +237,16 @@ export class Claim {
     return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
 
+  /**
+   * Reports the outcome, and stops `drainAttempts` from waiting for this run. No result means that recording failed.
+   */
   private conclude(result?: RequestOutcome): void {
     if (!result) this.owner.warn(NOT_RECORDED);
     this.report.send(result ?? 'unknown');
     untrack(this.owner);
   }
 
+  /** Chooses how the run ends: by storing the response, releasing the attempt, or giving up without a result. */
   private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
     const { replacedStatus } = this;
     if (replacedStatus && !this.rejection)
@@ -258,14 +269,19 @@ export class Claim {
       });
   }
 
+  /** Ends the run without a result. The outcome becomes unknown, unless `mayRepeat` and the contract allow a retry. */
   private async giveUp(note: string, mayRepeat: boolean): Promise<RequestOutcome> {
     const isReleased = await (mayRepeat ? this.owner.fail(note) : this.owner.markUnknown(note));
     return isReleased ? 'failed' : 'unknown';
   }
 
+  /**
+   * Completes the attempt with the response, or with a 410 marker if the body must not or cannot be stored. If the
+   * contract lists the status as transient, ends the run without a result instead.
+   */
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
     const { owner, connections } = this;
-    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.tryOut(call));
+    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.dryRun(call));
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
@@ -281,7 +297,7 @@ export class Claim {
     }
     // The marker has another status, so an older database needs a completion that is rolled back for the real one.
     if (isError(status) && !(await owner.isCurrent()))
-      await connections.tryOut(complete(new Result(null, { httpStatus: status })));
+      await connections.dryRun(complete(new Result(null, { httpStatus: status })));
     await connections.call(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
   }
@@ -316,7 +332,10 @@ export class Claim {
     return within(HOLD_MS, firstTry);
   }
 
-  /** Expiry alone would let a retry run a repeatable handler while this one is still running. */
+  /**
+   * Marks the attempt as unknown after `attemptTimeoutMs`. Expiry alone would let a retry run a repeatable handler
+   * while this one is still running.
+   */
   private timeOut(ms: number): void {
     this.isTimedOut = true;
     this.lease.end = 0;
@@ -328,7 +347,7 @@ export class Claim {
   }
 }
 
-/** The statement has committed, but its row could not be read. An error of the server has a cause. */
+/** Whether the statement has committed, but its row could not be read. An error of the server would have a cause. */
 const isUnreadable = (error: unknown): boolean => error instanceof ConfigurationError && !error.cause;
 
 const notRecorded = (cause: unknown): Error =>

@@ -83,7 +83,7 @@ export class Connections {
   }
 
   /** Runs the call in a transaction that rolls back. */
-  tryOut(call: Call): Promise<Row> {
+  dryRun(call: Call): Promise<Row> {
     return this.run(async (client) => {
       const query = queryOf(client);
       await query('BEGIN', []);

@@ -20,7 +20,7 @@ export function ownHeaders(all: HeaderList, outer: HeaderList): HeaderList {
   );
 }
 
-/** Returns the other headers, which also belong to a response that is sent instead. */
+/** Returns the headers that `ownHeaders` omits. They also belong to a response that replaces the handler's. */
 export function sharedHeaders(all: HeaderList, outer: HeaderList): HeaderList {
   const own = ownHeaders(all, outer);
   return all.filter((header) => !own.includes(header));

@@ -180,6 +180,10 @@ async function isTaken<Tx>(driver: Driver<Tx>, key: Key): Promise<boolean> {
   return !WITHOUT_OUTCOME_OR_LEASE.includes(found?.state);
 }
 
+/**
+ * Asks `decide` about one attempt, and commits the verdict together with the writes of `record`. Returns the count to
+ * increment. Throws only errors that would also affect the other keys.
+ */
 async function recover<Tx>(
   driver: Driver<Tx>,
   key: Key,
@@ -233,6 +237,7 @@ function toVerdict(response: Recovered['response']): ['completed' | 'refused', A
   return [response.refused ? 'refused' : 'completed', [jsonb(response.response), integer(response.httpStatus)]];
 }
 
+/** Whether a retry or another worker has changed or locked the key. The codes are lock timeout and serialization. */
 const isRace = (error: unknown): boolean =>
   [StaleAttemptError, WrongStateError, InProgressError].some((type) => error instanceof type) ||
   ['55P03', '40001'].includes(sqlstate(error));

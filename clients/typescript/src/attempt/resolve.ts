@@ -61,7 +61,7 @@ export async function resolveAttempt<Tx = ClientBase>(
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 
-/** A stored response cannot be corrected, so it is checked first. */
+/** Validates a response, which cannot be corrected once stored, and returns its stored form and status for SQL. */
 export function toArguments({ status, headers = {}, body = '' }: Resolution): Argument[] {
   if (!isStorableStatus(status)) {
     throw new InvalidArgumentError('response.status must be an integer from 200 to 599');

@@ -48,7 +48,10 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     return isCovered || !this.mayApply(incoming);
   }
 
-  /** Rejects with any error that the framework should handle, such as one of `scope`. */
+  /**
+   * Claims the request's key, and returns what the adapter must do next. Rejects with any error that the framework
+   * should handle, such as one of `scope`.
+   */
   async admit(exchange: Exchange<Request>): Promise<Admission> {
     if (this.options.exempt && (await this.isHeld(exchange))) return 'unprotected';
     const log = this.logOf(exchange);
@@ -82,7 +85,10 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
     }
   }
 
-  /** `begin_attempt` does not wait for a lease, and waiting for a transaction would occupy a connection. */
+  /**
+   * Calls `begin_attempt` with backoff while the key is in progress, for up to `waitTimeoutMs`. `begin_attempt` does
+   * not wait for a lease, and waiting for a transaction would occupy a connection.
+   */
   private async poll(
     exchange: Exchange<Request>,
     key: Key,
@@ -114,8 +120,8 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
   }
 
   /**
-   * Only a repeatable operation runs again after an unknown outcome. `mayHaveActed` does not prove that, because with
-   * an older database it is true for every later run.
+   * Ends the run and throws if the default operation is repeatable. To find out, it tries `retry_attempt`, which fails
+   * for any other contract. `mayHaveActed` is no proof, because an older database sets it for every later run.
    */
   private async rejectRepeatableDefault({ owner }: Claim): Promise<void> {
     if (owner.key.operation !== DEFAULT_OPERATION || !owner.mayHaveActed) return;

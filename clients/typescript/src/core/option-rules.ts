@@ -10,7 +10,7 @@ export const INVALID = Symbol('INVALID');
 
 export interface Rule {
   /** Completes the sentence "The option must be". */
-  form: string;
+  expected: string;
   /** Returns the value in its declared type, or `INVALID`. */
   read: (value: unknown) => unknown;
   /** Returns what an invalid value counts as, which a warning shows; undefined for the default; or `INVALID`. */
@@ -26,27 +26,29 @@ export type Rules<Options> = Record<keyof Options, Rule>;
 
 type ErrorType = new (message: string) => Error;
 
-export const when = (form: string, isValid: (value: unknown) => unknown): Rule => ({
-  form,
+/** Returns a rule that accepts the values for which `isValid` is truthy. */
+export const when = (expected: string, isValid: (value: unknown) => unknown): Rule => ({
+  expected,
   read: (value) => (isValid(value) ? value : INVALID),
 });
 
-/** An invalid value is ignored. */
+/** Makes a rule ignore an invalid value, with a warning, instead of rejecting it. */
 export const lenient = (rule: Rule): Rule => ({ ...rule, tolerate: () => undefined });
 
+/** Marks an option that is unsafe to ignore, so that a misspelling of its name is rejected. */
 export const essential = (rule: Rule, defaultValue?: unknown): Rule => ({
   ...rule,
   essential: { default: defaultValue },
 });
 
-/** Also reads a numeric string, such as an environment variable. Returns NaN for anything else. */
+/** Converts a number, bigint or numeric string, such as an environment variable. Returns NaN for anything else. */
 export const toNumber = (value: unknown): number =>
   typeof value === 'number' || typeof value === 'bigint' || (typeof value === 'string' && value.trim())
     ? Number(value)
     : NaN;
 
-export const numeric = (form: string, isValid: (value: number) => boolean, convert = toNumber): Rule => ({
-  form,
+export const numeric = (expected: string, isValid: (value: number) => boolean, convert = toNumber): Rule => ({
+  expected,
   read: (value) => (isValid(convert(value)) ? convert(value) : INVALID),
 });
 
@@ -62,7 +64,7 @@ export const FLAG: Rule = { ...when('true or false', (value) => typeof value ===
 export function readValue<T>(name: string, value: T, rule: Rule, Rejection: ErrorType = ConfigurationError): T {
   const plain = rule.read(value);
   if (plain !== INVALID) return plain as T;
-  const problem = `${name} must be ${rule.form}`;
+  const problem = `${name} must be ${rule.expected}`;
   const used = rule.tolerate ? rule.tolerate(value) : INVALID;
   if (used === INVALID) throw new Rejection(withEntry(problem, 'an-option-is-rejected'));
   warnOfOption(`${problem}; the value ${used === undefined ? 'is ignored' : `counts as ${used}`}`);
@@ -102,6 +104,7 @@ export function readOptions<Options extends object>(
   return result as Options;
 }
 
+/** Whether the value selects the option's default. `isGiven` says that the property exists. */
 function isUnset({ unset }: Rule, value: unknown, isGiven: boolean): boolean {
   if (!unset) return value == null;
   return unset === 'undefined' ? value === undefined : unset === 'omitted' && !isGiven;
@@ -120,7 +123,7 @@ function losesProtection(name: string, value: unknown, meant: string, rule: Rule
 /** Removes what differs between the packages' spellings: case, separators and the unit. */
 const bare = (name: string): string => name.toLowerCase().replace(/[_-]|ms$/g, '');
 
-/** Allows one letter that is missing, added, wrong, or swapped with the next. */
+/** Whether the names differ by at most one letter that is missing, added, wrong, or swapped with the next. */
 function isMisspelling(name: string, known: string): boolean {
   const [a, b] = [bare(name), bare(known)];
   let at = 0;
@@ -133,7 +136,7 @@ function isMisspelling(name: string, known: string): boolean {
 /** The warnings that this process has given. */
 export const warned = new Set<string>();
 
-/** Many routes and calls share their options. It is a process warning, because `log` may not be usable yet. */
+/** Warns once per process about an option. It is a process warning, because `log` may not be usable yet. */
 export function warnOfOption(problem: string): void {
   if (warned.has(problem)) return;
   warned.add(problem);

@@ -21,7 +21,7 @@ const { read: readTime } = milliseconds(0, Number.MAX_SAFE_INTEGER);
 
 export const RULES: Rules<Options> = {
   waitTimeoutMs: {
-    form: 'a number of milliseconds that is not negative, or null',
+    expected: 'a number of milliseconds that is not negative, or null',
     read: (value) => (value === null ? null : readTime(value === Infinity ? INDEFINITELY : value)),
     unset: 'undefined',
   },

@@ -43,7 +43,10 @@ export class Ownership {
     return this.key.call('renew_attempt', STATE, this.token, interval(leaseMs));
   }
 
-  /** `number` is that of the acquired attempt. An older database cannot tell, so every later run counts. */
+  /**
+   * Sets `mayHaveActed`. `number` is that of the acquired attempt. An older database cannot tell, so every later run
+   * counts.
+   */
   async readHistory(number: number): Promise<void> {
     if (number === 1) return;
     const call = this.key.call('attempt_may_have_acted', MAY_HAVE_ACTED, this.token);
@@ -102,7 +105,7 @@ export class Ownership {
     return this.end('retry_attempt', note).then(() => true, falseIfWrongState);
   }
 
-  /** Keeps retries from running, even on a repeatable operation. */
+  /** Marks the attempt as unknown, which keeps retries from running even on a repeatable operation. */
   async markUnknown(note: string, reason = note): Promise<void> {
     // The database accepts a second call only with the same note. In a wrong state, the attempt is finished.
     await this.end('mark_attempt_unknown', (this.unknownNote ??= note)).catch(falseIfWrongState);
@@ -131,7 +134,10 @@ export class Ownership {
   }
 }
 
-/** After an update of the extension, a session that has loaded the older library lacks a new function's code. */
+/**
+ * Whether the error reports an undefined function. After an update of the extension, a session that has loaded the
+ * older library lacks a new function's code.
+ */
 function hasOlderLibrary(error: unknown): boolean {
   return [error, (error as Error)?.cause].some((each) => sqlstate(each) === UNDEFINED_FUNCTION);
 }

@@ -6,7 +6,7 @@ import { FLAG, type Rule, readOptions } from './option-rules.js';
 
 // The provider may already have acted, so nothing is rejected here. The database checks the status.
 const RULES: Record<'httpStatus' | 'refused', Rule> = {
-  httpStatus: { form: 'a status', read: (value) => value },
+  httpStatus: { expected: 'a status', read: (value) => value },
   refused: FLAG,
 };
 

@@ -54,6 +54,7 @@ const define = (Base: Query) =>
       this.#prepared = prepared;
     }
 
+    /** Writes the protocol messages of all statements, and one Sync. node-postgres calls it when the client is free. */
     submit(connection: Connection): unknown {
       if (this.isCancelled) return new Error('the statements were sent separately');
       this.isSent = true;
@@ -98,13 +99,16 @@ const classes = new WeakMap<Query, ReturnType<typeof define>>();
 const queryClass = (client: ClientBase) => (client.constructor as { Query?: Query } | undefined)?.Query;
 
 /**
- * False for pg-native, which leaves the protocol to libpq, and inside a test's transaction, whose wrapper of `query`
- * must see BEGIN and COMMIT as strings.
+ * Whether the client can run a batch. False for pg-native, which leaves the protocol to libpq, and inside a test's
+ * transaction, whose wrapper of `query` must see BEGIN and COMMIT as strings.
  */
 export const acceptsBatches = (client: ClientBase): boolean =>
   typeof queryClass(client)?.prototype?.handleCommandComplete === 'function' && transactionStatus(client) !== 'T';
 
-/** A JavaScript caller may pass a number or bytes as a key, and only the driver's own queries convert those. */
+/**
+ * Whether all values are strings or null, as a batch requires. A JavaScript caller may pass a number or bytes as a key,
+ * and only the driver's own queries convert those.
+ */
 export const isText = ({ values = [] }: Step): boolean =>
   values.every((value) => value === null || typeof value === 'string');
 
@@ -123,6 +127,7 @@ export function sendBatch(
   const base = queryClass(client)!;
   if (!classes.has(base)) classes.set(base, define(base));
   return new Promise((resolve, reject) => {
+    /** Handles a wrapper that has finished without submitting the batch. The caller sends the remaining steps. */
     const cancelUnlessSent = (result?: unknown) => {
       if (batch.isSent || batch.isCancelled) return;
       batch.isCancelled = true;

@@ -5,7 +5,7 @@ import { ConfigurationError } from './errors.js';
 const enclosing = new AsyncLocalStorage<object[]>();
 const running = new WeakMap<object, Set<object>>();
 
-/** Permits nested calls only. */
+/** Runs `work` while marking the connection as in use. Throws if it is in use by a call that does not enclose this. */
 export async function exclusive<T>(connection: object, work: () => Promise<T>): Promise<T> {
   const outer = enclosing.getStore() ?? [];
   const calls = running.get(connection) ?? new Set<object>();

@@ -7,7 +7,10 @@ import { markConnectionError } from './server-errors.js';
 /** Runs a statement with the placeholders $1, $2, ... and returns its rows. */
 export type Query = (text: string, values: (string | null)[]) => Promise<Row[]>;
 
-/** For a string, the error of `in` would show it, and it can be a URL with a password. */
+/**
+ * Like `in`, but false for a primitive. For a string, the error of `in` would show it, and it can be a URL with a
+ * password.
+ */
 export const hasMember = (value: unknown, name: string): boolean =>
   Object(value) === value && name in (value as object);
 export const isPool = (database: unknown): database is Pool => hasMember(database, 'totalCount');
@@ -23,6 +26,7 @@ export function guard(pool: Pool): void {
   pool.on('error', ignore).on('acquire', guardClient);
 }
 
+/** Adds an error listener once, which records that the client's connection is lost. */
 function guardClient(client: PoolClient): void {
   if (guarded.has(client)) return;
   guarded.add(client);
@@ -54,7 +58,7 @@ export const queryOf =
     }
   };
 
-/** Older releases of node-postgres do not report the status. */
+/** Returns 'I' (idle), 'T' (in a transaction) or 'E' (aborted), or undefined with an older node-postgres. */
 export const transactionStatus = (client: ClientBase): unknown =>
   (client as { getTransactionStatus?: () => unknown }).getTransactionStatus?.();
 

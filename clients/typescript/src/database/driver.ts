@@ -40,6 +40,7 @@ type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise
 export const isNodePostgres = (database: unknown): database is Pool | ClientBase =>
   !isPrisma(database) && (isPool(database) || hasMember(database, 'query')) && !hasMember(database, 'transaction');
 
+/** Adapts any supported database object to `Driver`. Throws `TypeError` for anything else. */
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   // A subclass of Prisma's client can be a Driver. The member for a model named Transaction is not a function.
   if (isPrisma<Tx>(database) && typeof (database as Partial<Driver<Tx>>).transaction !== 'function') {
@@ -55,7 +56,10 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   );
 }
 
-/** The clients of Prisma 8 and other ORMs also have a method named `transaction`. */
+/**
+ * Wraps a presumed driver, to reject it if it passes no query function. The clients of Prisma 8 and other ORMs also
+ * have a method named `transaction`.
+ */
 const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
   transaction: (work) =>
     driver.transaction(async (tx, query) => {
@@ -92,6 +96,7 @@ export function keyedTransaction<Tx, T>(
   return toDriver(database).transaction((tx, query) => run(tx, query, query));
 }
 
+/** Runs `work` in a transaction of node-postgres, or in a savepoint if the given client already has one. */
 async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: Call): Promise<T> {
   if (!isPool(database)) {
     return exclusive(database, async () => {
@@ -110,9 +115,13 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
   }
 }
 
-/** On a pool, a replay does not wait for its COMMIT; the connection is free when `transaction.queue` has resolved. */
+/**
+ * Runs `work` between BEGIN and COMMIT, and rolls back if it fails. On a pool, a replay does not wait for its COMMIT;
+ * the connection is free when `transaction.queue` has resolved.
+ */
 async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
   let [isCommitted, isReplay] = [false, first !== undefined];
+  /** Sends the statements together with COMMIT, and throws unless that has committed. */
   async function commitAfter(steps: Step[]): Promise<StepResult[]> {
     const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
     // In an aborted transaction, COMMIT rolls back without an error.
@@ -120,6 +129,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
     isCommitted = true;
     return results;
   }
+  /** Wraps `query` so that its use shows that this call is not a replay. */
   function noted(query: Query): Query {
     return (...statement) => {
       isReplay = false;
@@ -143,6 +153,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
   }
 }
 
+/** Sends BEGIN, together with `first` if given, and returns that call's row. */
 async function begin(transaction: SharedTransaction, first?: Call): Promise<Row | undefined> {
   if (!first) return void (await transaction.send('BEGIN'));
   try {

@@ -27,7 +27,7 @@ export function preparedOn(client: ClientBase): Set<string> {
   return byClient.get(client)!;
 }
 
-/** Depends only on the statement, so a name that a pooler or another copy of the package has left means the same. */
+/** Derives a name from the statement's hash, so that one left by a pooler or another package copy means the same. */
 function nameOf({ text, types }: Typed): string {
   const key = `${types} ${text}`;
   if (!names.has(key)) names.set(key, `pg_idempotency_${createHash('sha256').update(key).digest('hex').slice(0, 32)}`);
@@ -45,7 +45,7 @@ export function parseOnce(connection: Connection, statement: Typed, prepared?: S
   return name;
 }
 
-/** The session was reset, or a pooler has switched to another one. */
+/** Whether a prepared statement is missing, because the session was reset or a pooler has switched to another one. */
 export const isLostStatement = (error: unknown): boolean => sqlstate(error) === INVALID_STATEMENT_NAME;
 
 export const lostStatementError = (cause: unknown): Error => new UnavailableError(LOST, { cause });

@@ -15,12 +15,15 @@ export interface PrismaClientLike<Tx> {
 
 type Raw = Pick<PrismaClientLike<unknown>, '$queryRawUnsafe'>;
 
-/** Test for this first: a client has a member for each model, which can be named `transaction` or `query`. */
+/**
+ * Recognizes a Prisma client or transaction. Test for this first: a client has a member for each model, which can be
+ * named `transaction` or `query`.
+ */
 export const isPrisma = <Tx>(database: unknown): database is PrismaClientLike<Tx> =>
   typeof (database as Partial<Raw> | undefined)?.$queryRawUnsafe === 'function';
 
 /**
- * In an interactive transaction, Prisma uses a savepoint.
+ * Runs `work` in a Prisma transaction. In an interactive transaction, Prisma uses a savepoint.
  *
  * An operation such as `upsert` has several statements. If Prisma rolls back between two of them, it still sends the
  * rest, which then commit without the key. So its timeout must not fire, and a failure first aborts the transaction.
@@ -51,7 +54,10 @@ export async function prismaTransaction<Tx, T>(
 
 const TIME_LIMIT_MS = 60_000;
 
-/** Replaces Prisma's timeout. Callbacks that wait for another connection would otherwise hold the pool indefinitely. */
+/**
+ * Rejects if `work` exceeds the time limit, which replaces Prisma's timeout. Callbacks that wait for another connection
+ * would otherwise hold the pool indefinitely.
+ */
 async function inTime<T>(work: Promise<T>): Promise<T> {
   const boxed = work.then((value) => ({ value }));
   const result = await within(TIME_LIMIT_MS, boxed);
@@ -67,7 +73,10 @@ const ABORT = "DO $$ BEGIN RAISE 'pg-idempotency is rolling back after an earlie
 // Prisma undoes open savepoints one by one, and a nested callback that returns meanwhile would send a real COMMIT.
 const ABORT_ALL_LEVELS = `ROLLBACK AND CHAIN; ${ABORT}`;
 
-/** While this statement runs, a running operation queues its next one, which fails and precedes the ROLLBACK. */
+/**
+ * Aborts the transaction on the server with a statement that fails, and repeats that if Prisma has skipped it.
+ * Meanwhile, a running operation queues its next statement, which then fails instead of following the ROLLBACK.
+ */
 async function abort(tx: Raw, statement: string): Promise<void> {
   // An extension that swallows errors makes every round look skipped.
   for (let round = 0; round < 5; round++) {
@@ -78,6 +87,7 @@ async function abort(tx: Raw, statement: string): Promise<void> {
 /** Prisma batches the queries of one tick. After one has failed, the others resolve without having run. */
 const isSkipped = (rows: unknown): boolean => rows === undefined;
 
+/** Adapts Prisma's raw queries to `Query`, and makes the SQLSTATE of their errors available. */
 export const prismaQuery =
   (client: Raw): Query =>
   async (text, values) => {
@@ -101,6 +111,7 @@ interface Meta {
 /** Prisma's query engine, before release 7, joins the fields into one message. */
 const JOINED = /^(?:[^:\n]+: )?(.*?)(?:\nDETAIL: (.*?))?(?:\nHINT: (.*))?$/s;
 
+/** Extracts the server's error fields from the error of a driver adapter or of Prisma's query engine. */
 function serverFields({ driverAdapterError, code, message = '' }: Meta): ServerFields | undefined {
   const { originalCode, originalMessage = '', ...fields } = driverAdapterError?.cause ?? {};
   if (originalCode) return { code: originalCode, message: originalMessage, detail: fields.detail, hint: fields.hint };

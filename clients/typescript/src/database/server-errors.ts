@@ -8,6 +8,7 @@ const TEMPORARY = /^(08|57P|25P03|40001|40P01|55P03|53300|25006)/;
 // The data exceptions that describe an unacceptable value. Others, such as an exhausted sequence, are server faults.
 const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
 const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
+// Parses a frozen wording: every release of the database objects must keep this prefix of DETAIL.
 const REASON = /^Reason: (idempotency_\w+)\. ?/;
 const connectionErrors = new WeakSet<object>();
 const serverErrors = new WeakMap<Error, DriverError>();
@@ -33,12 +34,13 @@ function driverError(error: unknown): DriverError | undefined {
   return 'query' in error && error.cause instanceof Error ? error.cause : error;
 }
 
+/** Returns the SQLSTATE, or ''. Node's own errors also have a `code`, but no `severity`. */
 export function sqlstate(error: unknown): string {
   const cause = driverError(error);
   return (cause?.severity && cause.code) ?? '';
 }
 
-/** node-postgres reports a failed connection with plain errors, so they are marked where they occur. */
+/** Records that the error is a connection failure, and returns it. node-postgres uses plain errors for those. */
 export function markConnectionError(error: unknown): unknown {
   if (error instanceof Error) connectionErrors.add(error);
   return error;
@@ -60,7 +62,10 @@ export function translate(error: unknown): unknown {
   return new type(type === errors.WrongStateError ? explained(cause) : cause.message, { cause });
 }
 
-/** The server has one message for all wrong states. DETAIL names the state, and HINT the remedy. */
+/**
+ * Joins the message, DETAIL and HINT. The server has one message for all wrong states. DETAIL names the state, and HINT
+ * the remedy.
+ */
 const explained = ({ message, detail, hint }: DriverError): string =>
   [`${message}.`, detail?.replace(REASON, ''), hint].filter(Boolean).join(' ');
 
@@ -95,6 +100,7 @@ export const unavailableError = (cause: unknown): errors.UnavailableError =>
 
 /** The paths that the DETAIL of a mismatch lists, in the format that docs/reference-errors.md defines. */
 export function differingPaths({ cause }: errors.RequestMismatchError): string[] {
+  // This wording is frozen, because released packages parse it.
   const list = /Differing paths: (.*?)(?:, and possibly more)?\.$/s.exec((cause as DriverError)?.detail ?? '')?.[1];
   return list?.split(/, (?=\/|…|\.\.\.)/) ?? [];
 }

@@ -26,6 +26,7 @@ export const jsonb = (value: unknown): Argument => ['jsonb', JSON.stringify(valu
 
 let hasWarnedOfCollection = false;
 
+/** The replacer for JSON.stringify. Converts a bigint to a string, and warns once about a Map or Set. */
 function toJsonMember(_name: string, member: unknown): unknown {
   if (typeof member === 'bigint') return String(member);
   // Converting them would turn the retries of stored requests into mismatches.
@@ -67,6 +68,7 @@ export class Call implements Step {
     return { text: this.sql(args.map((_, index) => `$${index + 1}`)), types: args.map(([type]) => TYPES[type]) };
   }
 
+  /** Runs the call and returns its first row. Throws if there is none. */
   async run(query: Query): Promise<Row> {
     return (await this.rows(query))[0] ?? this.read();
   }
@@ -129,7 +131,9 @@ export class Key {
     return this.call('reserve_request', columns, jsonb(request), interval(waitTimeoutMs));
   }
 
-  /** With `token`, finishes an attempt. */
+  /**
+   * Builds the call that stores a result: for an attempt if there is a fencing token, and otherwise for a reservation.
+   */
   finish(
     result: { response: unknown; httpStatus: number; refused: boolean },
     columns: Columns,

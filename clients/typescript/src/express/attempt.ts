@@ -7,6 +7,7 @@ import { NodeExchange } from '../node/attempt/exchange.js';
 import { inNextTurn } from '../support/timers.js';
 import { isNextError, isRouter, toError } from './next.js';
 
+/** Wraps a handler so that it runs only after the key is claimed, and reports its errors and its end to the run. */
 export function inAttempt<Params, ResBody, ReqBody, Query>(
   handler: RequestHandler<Params, ResBody, ReqBody, Query>,
   options: RouteOptions<Request>,

@@ -1,7 +1,7 @@
 // Runs an Express handler in the transaction that stores its key.
 import type { NextFunction, Request, RequestHandler } from 'express';
 import type { ClientBase } from 'pg';
-import { unfit } from '../database/shared-transaction/rejection-errors.js';
+import { unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { enclosingOf, setEnclosing } from '../http/nesting.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
@@ -21,6 +21,9 @@ declare global {
 /** Rolls back a request that has matched none of the router's routes. */
 const PASSED_ON = new Error('the request has left the router');
 
+/**
+ * Wraps a handler so that it runs in the request's transaction. Its `next` is replaced, so that an error rolls back.
+ */
 export function inTransaction<Params, ResBody, ReqBody, Query>(
   handler: RequestHandler<Params, ResBody, ReqBody, Query>,
   options: RouteOptions<Request>,
@@ -37,6 +40,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
     const routerNext = request.next;
     const outerRoute: unknown = request.route;
     const call = async () => handler(request, response, next);
+    /** Passes an error, or a request that the router has not matched, on to Express. */
     const forward = (error: unknown) => {
       request.next = routerNext;
       if (error !== PASSED_ON) return next(error);
@@ -44,13 +48,14 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       // A later handler must not succeed after the router's writes were discarded.
       next(
         exchange.reviewErrorStatus &&
-          unfit('a router in idempotent() has written, but none of its routes has responded'),
+          unsupported('a router in idempotent() has written, but none of its routes has responded'),
       );
     };
     void exchange.serve(route, {
       bypass: () => void call().catch((error: unknown) => next(toError(error))),
       fail: forward,
       start(raise, run) {
+        /** The handler's `next`. */
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {
             if (response.writableEnded) return;
@@ -58,7 +63,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
             const isUnmatched = request.route === outerRoute || request.method === 'HEAD';
             if (isRouter(handler) && isUnmatched) return void run.raise(PASSED_ON);
             // Errors in a later handler would not be visible here, so its work could not be rolled back.
-            error = unfit('an idempotent() handler must respond instead of calling next()');
+            error = unsupported('an idempotent() handler must respond instead of calling next()');
           }
           if (!raise(error, () => forward(error))) route.logOf(exchange)(error);
         };

@@ -48,6 +48,7 @@ export function wrapHandler(
   }
 }
 
+/** Wraps a handler so that it runs in an attempt, unless another adapter of the route serves the request. */
 function protect(route: AttemptRoute<FastifyRequest>, handler: RouteHandlerMethod): RouteHandlerMethod {
   return function (this: FastifyInstance, request, reply) {
     const exchange = exchangeOf(request, reply);
@@ -62,6 +63,7 @@ function protect(route: AttemptRoute<FastifyRequest>, handler: RouteHandlerMetho
   };
 }
 
+/** Registers the adapter for `wrapHandler`, and adds a preHandler that fails keyed requests if that hook is missing. */
 export function inAttempt(
   routeOptions: RouteShorthandOptions,
   options: RouteOptions<FastifyRequest>,
@@ -83,7 +85,10 @@ export function inAttempt(
   } as RouteShorthandOptions;
 }
 
-/** Settles like the handler's promise. For a handler that responds by itself, it waits for the end of the reply. */
+/**
+ * Claims the key, and runs the handler or sends a replay. Settles like the handler's promise. For a handler that
+ * responds by itself, it waits for the end of the reply.
+ */
 function serve(
   route: AttemptRoute<FastifyRequest>,
   exchange: NodeExchange<FastifyRequest>,
@@ -104,6 +109,7 @@ function serve(
   });
 }
 
+/** Calls the handler, and reports its result, error and end to `run`. Returning `reply` makes Fastify wait for it. */
 async function supervise(run: Run, reply: FastifyReply, call: () => unknown): Promise<unknown> {
   try {
     const result = run.enter(call);
@@ -111,7 +117,7 @@ async function supervise(run: Run, reply: FastifyReply, call: () => unknown): Pr
     const value = isThenable(result) ? await result : result;
     if (value !== undefined || !reply.sent) run.handOver();
     // Fastify sends no empty response to a client that has disconnected.
-    return value === undefined && run.isUnanswered ? reply.send() : value;
+    return value === undefined && run.lostClientEarly ? reply.send() : value;
   } catch (error) {
     run.raise();
     throw error;

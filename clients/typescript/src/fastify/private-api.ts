@@ -17,6 +17,7 @@ let contextSymbol: symbol | undefined;
 
 const unsupported = () => new ConfigurationError('pg-idempotency does not support this release of Fastify');
 
+/** Returns Fastify's private context of the request's route, and wraps its handler on first use. */
 function contextOf(request: FastifyRequest): RouteContext {
   const members = request as unknown as Record<symbol, RouteContext | undefined>;
   if (!contextSymbol || !members[contextSymbol]) {
@@ -28,6 +29,7 @@ function contextOf(request: FastifyRequest): RouteContext {
   return context;
 }
 
+/** Wraps the route's handler to report its end, and to fail if Fastify has skipped the hook of `lastPreHandler`. */
 function wrapHandler(context: RouteContext): void {
   wrapped.add(context);
   const { handler } = context;

@@ -19,12 +19,16 @@ declare module 'fastify' {
   }
 }
 
-/** Fastify's error handling resumes after the rollback, unless the adapter has sent a problem response. */
+/**
+ * An onError hook that reports the error to the request's transaction. Fastify's error handling resumes after the
+ * rollback, unless the adapter has sent a problem response.
+ */
 const rollBack: onErrorHookHandler = (request: Protected, _reply, error, done) => {
   if (request[ON_ERROR]) request[ON_ERROR](error, done);
   else done();
 };
 
+/** Adds two hooks to a route: a last preHandler that begins the transaction, and a first onError that rolls back. */
 export function inTransaction(
   routeOptions: RouteShorthandOptions,
   options: RouteOptions<FastifyRequest>,
@@ -34,6 +38,8 @@ export function inTransaction(
   const reserve: preHandlerHookHandler = (request: Protected, reply, done) => {
     const exchange = new NodeExchange<FastifyRequest>(request, reply, (error) => request.log.error(error));
     if (route.bypasses(exchange)) return done();
+    // How an error reaches Fastify depends on the phase: through `done` before the handler, through a new response
+    // after it, or by resuming the onError hook that is waiting for the rollback.
     let handleError: (error: Error, outerHeaders: HeaderMap) => void = (error) => done(error);
     const replaceResponse = (error: Error, outerHeaders: HeaderMap) => {
       // COMMIT failed. The error response must not have the headers of the discarded one.

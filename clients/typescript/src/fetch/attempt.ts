@@ -7,6 +7,7 @@ import { relay, substitute } from '../web/attempt.js';
 import { webFingerprint } from '../web/request.js';
 import { toResponse } from '../web/response.js';
 
+/** Wraps a handler so that it runs only after the key is claimed, and records what it returns or throws. */
 export function inAttempt<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
   options: RouteOptions<R>,

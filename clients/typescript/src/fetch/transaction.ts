@@ -6,6 +6,7 @@ import type { Run } from '../transaction/run.js';
 import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
 
+/** Wraps a handler so that it runs in the request's transaction. A thrown redirect is thrown again after COMMIT. */
 export function inTransaction<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
   options: RouteOptions<R>,
@@ -39,6 +40,7 @@ class FetchExchange<R extends Request> extends WebExchange<R> {
     super(request, request);
   }
 
+  /** Calls the handler, and reports its response or error to `run`. A thrown redirect is captured as a response. */
   start(run: Run): void {
     const raise = (error: unknown) => {
       const response = run.needsStatus(error) ? thrownResponse(error) : undefined;

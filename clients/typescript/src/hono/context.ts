@@ -3,7 +3,10 @@ import type { Context } from 'hono';
 import type { Fingerprint } from '../http/fingerprint/request.js';
 import { webFingerprint } from '../web/request.js';
 
-/** Also accepts a body that earlier middleware has read through Hono, unless Hono has kept only its parsed form. */
+/**
+ * Returns the request's fingerprint. Also accepts a body that earlier middleware has read through Hono, unless Hono has
+ * kept only its parsed form.
+ */
 export async function honoFingerprint(request: Context['req'], maxRequestBytes?: number): Promise<Fingerprint> {
   const { raw } = request;
   const isKept = raw.bodyUsed && ['arrayBuffer', 'blob', 'text'].includes(Object.keys(request.bodyCache)[0]);

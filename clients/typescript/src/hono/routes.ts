@@ -8,7 +8,10 @@ type Matched = { method: string; path: string }[];
 
 let helper: ((c: Context) => Matched) | undefined;
 
-/** Hono 5 has removed `c.req.matchedRoutes`. Its replacement is missing in early releases of Hono 4. */
+/**
+ * Returns the routes and middleware that match the request. Hono 5 has removed `c.req.matchedRoutes`. Its replacement
+ * is missing in early releases of Hono 4.
+ */
 function matchedRoutes(c: Context): Matched {
   const { matchedRoutes } = c.req as { matchedRoutes?: Matched };
   if (matchedRoutes) return matchedRoutes;

@@ -26,6 +26,7 @@ const WATCHED_ERROR: PropertyDescriptor = {
   },
 };
 
+/** Returns middleware that runs the rest of the route in the request's transaction. */
 export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler {
   const route = new TransactionRoute(options);
   return async (c, next) => {
@@ -38,6 +39,7 @@ export function inTransaction(options: RouteOptions<Context>): MiddlewareHandler
     } catch (error) {
       await exchange.errorHandled;
       if (exchange.errorHandled && error === c.error) {
+        // `app.onError` has already responded. It must not report success for writes that were rolled back.
         const replacement = exchange.reviewErrorStatus?.(c.res.status);
         return replacement && setResponse(c, toResponse(replacement, outerHeaders));
       }
@@ -76,7 +78,10 @@ class HonoExchange extends WebExchange<Context> {
     else listener();
   }
 
-  /** next() does not reject: Hono assigns the handler's error to c.error, and then calls `app.onError`. */
+  /**
+   * Runs the rest of the route, and reports its response or error to `run`. A setter on c.error detects the error,
+   * because next() does not reject: Hono assigns the handler's error to c.error, and then calls `app.onError`.
+   */
   start(run: Run): void {
     const c = this.request;
     let onEnd: () => void;

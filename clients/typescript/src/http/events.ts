@@ -40,7 +40,7 @@ export class Report {
     this.#onOutcome = hasKey ? this.#options.onOutcome : undefined;
   }
 
-  /** Never throws, and does not wait for the callback. */
+  /** Calls `onOutcome`, at most once. Never throws, and does not wait for the callback. */
   send(outcome: RequestOutcome): void {
     const onOutcome = this.#onOutcome;
     if (!onOutcome) return;
@@ -50,12 +50,12 @@ export class Report {
     call().catch(this.log).catch(ignore); // The application's log function has failed too.
   }
 
-  /** For a stored response, which may be the marker of one that was not kept. */
+  /** Reports a replay, or `gone` if the stored response is the marker of one that was not kept. */
   sendReplay({ status, body }: HttpResponse): void {
     this.send(status === GONE.httpStatus && body.includes(`"${GONE.reason}"`) ? 'gone' : 'replayed');
   }
 
-  /** For an error that kept the handler from running. */
+  /** Reports the outcome for an error that kept the handler from running. */
   sendError(error: unknown): void {
     const { reason = '', httpStatus = 500 } = classify(error) ?? {};
     this.send(BY_REASON[reason] ?? (isServerError(httpStatus) ? 'failed' : 'rejected'));

@@ -58,8 +58,8 @@ const DEFAULTS: Partial<Options> = {
 };
 
 /**
- * Call this before the handler runs. If the outer adapter `holdsKey`, an essential difference throws
- * `ConfigurationError`. For any other difference, it returns a warning without `routeName`.
+ * Compares the options of nested adapters. Call this before the handler runs. If the outer adapter `holdsKey`, an
+ * essential difference throws `ConfigurationError`. For any other difference, it returns a warning without `routeName`.
  */
 export function checkNested(outer: Options, inner: Options, routeName: string, holdsKey: boolean): string | undefined {
   const names = (Object.keys({ ...outer, ...inner }) as (keyof Options)[])
@@ -97,6 +97,7 @@ function isEssential(inner: Options, name: keyof Options): boolean {
   return inner.mode !== 'attempt' && ESSENTIAL_IN_TRANSACTION.includes(name) && Boolean(inner[name]);
 }
 
+/** Returns an option's value or default, normalized for comparison. */
 function valueOf(options: Options, name: keyof Options): unknown {
   if (name === 'pool') return originalPool(options.pool);
   // A null waitTimeoutMs selects the database's setting.

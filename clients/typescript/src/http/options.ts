@@ -206,7 +206,9 @@ export const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
 export const MAX_RESPONSE_BYTES = 8 * 1024 * 1024;
 const MAX_SCOPE_BYTES = 255;
 
-/** As in the body parsers of Express, `1kb` is 1024 bytes. */
+/**
+ * Converts a number or a size with a unit to bytes, or to NaN. As in the body parsers of Express, `1kb` is 1024 bytes.
+ */
 function toBytes(value: unknown): number {
   const [, number, unit] = (typeof value === 'string' && /^([\d.]+) *([kmg]?b)$/i.exec(value)) || [];
   return Math.floor(unit ? Number(number) * 1024 ** 'bkmg'.indexOf(unit[0].toLowerCase()) : toNumber(value));
@@ -240,13 +242,14 @@ export const SECRET: Rule = {
   essential: {},
 };
 
+/** Returns the validation rule of each route option, for one mode. */
 function routeRules(isAttempt: boolean): Rules<RouteOptions<never>> {
   // With an invalid value of these options, requests fail only in transaction mode.
   const inTransaction = (rule: Rule) => (isAttempt ? lenient(rule) : rule);
   const onlyInTransaction = (rule: Rule, defaultValue?: unknown) => (isAttempt ? rule : essential(rule, defaultValue));
   return {
     pool: { ...essential(when('a node-postgres Pool, or the result of transactionalPool()', isPool)), unset: 'never' },
-    scope: { ...essential(FUNCTION), form: 'a function of the request', unset: 'never' },
+    scope: { ...essential(FUNCTION), expected: 'a function of the request', unset: 'never' },
     mode: essential(oneOf(MODES), 'transaction'),
     exempt: essential(FUNCTION),
     // No client sends a header under its CGI name, so every request would run unprotected.

@@ -170,7 +170,10 @@ export abstract class Route<Request extends object> {
     return accepted;
   }
 
-  /** A truthy result is ambiguous: a regular expression's match means yes, but the -1 of `indexOf` means no. */
+  /**
+   * Calls the option `exempt`. For a truthy result other than true, throws if there is a key, and otherwise warns. A
+   * truthy result is ambiguous: a regular expression's match means yes, but the -1 of `indexOf` means no.
+   */
   private async exempts(incoming: Incoming<Request>, outerHoldsKey = false): Promise<boolean> {
     const result: unknown = await this.options.exempt?.(incoming.request);
     if (!result || result === true) return Boolean(result);
@@ -189,7 +192,7 @@ export abstract class Route<Request extends object> {
     return this.options.keyFrom ? this.options.keyFrom(incoming.request) : this.keyHeaderOf(incoming);
   }
 
-  /** Returns whether the options are the same. */
+  /** Returns whether an outer adapter has the same options. If not, warns or throws, as `checkNested` decides. */
   private compare(outer: RouteOptions<never>, incoming: Incoming<Request>, holdsKey: boolean): boolean {
     const warning = checkNested(outer, this.options, nameOf(incoming), holdsKey);
     if (warning) this.warnOnce(incoming, warning);

@@ -102,7 +102,10 @@ export async function isFailure(options: RouteOptions<never>, response: HttpResp
   }
 }
 
-/** Without `storeBody`, a marker that says so is stored in place of the response. */
+/**
+ * Returns the result to store for a response. Without `storeBody`, a marker that says so is stored in place of the
+ * response.
+ */
 export function toStoredResult({ storeBody = true }: { storeBody?: boolean }, response: HttpResponse): Result<unknown> {
   const kept = storeBody
     ? response

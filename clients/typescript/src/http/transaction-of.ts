@@ -10,6 +10,7 @@ const BINDING = Symbol('pg-idempotency');
 
 type Bound = { [BINDING]?: Binding; transaction?: unknown };
 
+/** Attaches a transaction to a request, for `transactionOf`, `afterCommit` and `request.transaction`. */
 export class Binding {
   private view?: Pool;
   private client?: ClientBase;
@@ -44,7 +45,7 @@ export class Binding {
     else if (this.state === 'committed') void this.call(callback);
   }
 
-  /** Call it when the transaction has ended. Never rejects. */
+  /** Records the end of the transaction, and runs the callbacks if it has committed. Never rejects. */
   async end(committed: boolean): Promise<void> {
     this.state = committed ? 'committed' : 'rolled back';
     if (committed) for (const callback of this.callbacks ?? []) await this.call(callback);

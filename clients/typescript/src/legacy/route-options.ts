@@ -25,7 +25,7 @@ const DISCARDED = withEntry(
   'a-handler-cannot-run-in-the-transaction',
 );
 
-/** Also warns of a missing mode. */
+/** Reads the compatibility settings from a route's options, and warns of a missing mode. */
 export function legacySettings(options: RouteOptions<never>): LegacySettings {
   const { mode, keepCommittedWrites = false } = options;
   // Like a deprecation, it is a process warning: `log` may use a logger that does not exist yet.

@@ -8,6 +8,7 @@ import { rawResponse, type Reply } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
 import type { Context, Next } from './types.js';
 
+/** Returns an interceptor function that claims the key, and then runs the handler or sends a replay. */
 export function inAttempt<Request extends object>(options: RouteOptions<Request>) {
   const route = new AttemptRoute(options);
   return (context: Context, next: Next): Observable<unknown> => {
@@ -42,7 +43,10 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
   };
 }
 
-/** The subscription outlasts `subscriber`, because a handler's promise continues when NestJS unsubscribes. */
+/**
+ * Runs the handler, and reports its result or error to both `run` and `subscriber`. The subscription outlasts
+ * `subscriber`, because a handler's promise continues when NestJS unsubscribes.
+ */
 function supervise(run: Run, next: Next, subscriber: Subscriber<unknown>): void {
   let hasResult = false;
   run.enter(() =>

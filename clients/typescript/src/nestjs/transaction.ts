@@ -9,6 +9,7 @@ import type { HeldResponse } from '../node/transaction/held-response.js';
 import { TransactionRoute } from '../transaction/route.js';
 import type { Context, Next } from './types.js';
 
+/** Returns an interceptor function that runs the handler in the request's transaction, or sends a replay. */
 export function inTransaction<Request extends object>(options: RouteOptions<Request>) {
   const route = new TransactionRoute(options);
   return (context: Context, next: Next): Observable<unknown> => {

@@ -62,6 +62,7 @@ export function observeBody(request: IncomingMessage): void {
   if (mayHaveKey(request)) observe(request);
 }
 
+/** Starts hashing the body as it is read, once per request. Returns undefined if reading has already begun. */
 function observe(request: Observed): Observation | undefined {
   if (request[OBSERVATION] || request.readableDidRead) return request[OBSERVATION];
   const { 'content-type': type, 'content-encoding': encoding } = request.headers;
@@ -105,7 +106,7 @@ export async function fingerprint(
   return toFingerprint(request.method ?? '', request.originalUrl ?? request.url ?? '', await observation.result);
 }
 
-/** With HTTP/2, `complete` stays false until the body has been consumed. */
+/** Whether the whole body has been received. With HTTP/2, `complete` stays false until the body has been consumed. */
 export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
   request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 

@@ -9,7 +9,7 @@ import {
 } from '../database/errors.js';
 import { classify, IN_FAILED_TRANSACTION, sqlstate } from '../database/server-errors.js';
 import { watched } from '../database/shared-transaction/other-connections.js';
-import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
+import { withRemedy, unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { type Key, STATE } from '../database/statements.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
@@ -28,10 +28,10 @@ import { UseChecks } from './unused-transaction.js';
 /** How long a response that does not commit waits for a handler that is still running. */
 const BRIEF_MS = 100;
 
-const ABORTED = misfit('the handler reported success in an aborted transaction');
-const RETRACTED = misfit('the handler reported success and then rolled back');
+const ABORTED = withRemedy('the handler reported success in an aborted transaction');
+const RETRACTED = withRemedy('the handler reported success and then rolled back');
 const CANCELLED = 'an outer interceptor reported success while the handler was still running';
-const DISGUISED =
+const FALSE_SUCCESS =
   "an error rolled back the handler's writes, but the application responded to it with a status below 400; " +
   'to keep the writes, send that response from the handler, or throw an error that has its status';
 
@@ -68,6 +68,7 @@ export class Handling<Request extends object> {
     }
   }
 
+  /** Starts the handler, waits for its response, and commits or rolls back. After an error, rolls back and throws. */
   private async runToEnd(): Promise<HttpResponse> {
     const { exchange, transaction, run } = this;
     let response: HttpResponse;
@@ -107,7 +108,10 @@ export class Handling<Request extends object> {
     return response;
   }
 
-  /** Returns whether writes were discarded. With `isExact`, that includes the writes of functions. */
+  /**
+   * Rolls back once the handler has had its time to finish. Returns whether writes were discarded. With `isExact`, that
+   * includes the writes of functions.
+   */
   private async rollBack(isExact: boolean): Promise<boolean> {
     const { transaction } = this;
     const grace = Promise.resolve(this.run.grace).then(() => true);
@@ -122,14 +126,17 @@ export class Handling<Request extends object> {
     return !transaction.isBusy || (await within(BRIEF_MS, grace)) ? ended : transaction.blocks.wrote;
   }
 
-  /** With a key, stores the response and sends COMMIT. Returns false if the response is to be sent after a rollback. */
+  /**
+   * Decides whether the response commits. With a key, stores the response and sends COMMIT. Returns false if the
+   * response is to be sent after a rollback.
+   */
   private async prepareCommit(response: HttpResponse): Promise<boolean> {
     const { transaction, run, key } = this;
     const { options } = this.route;
     const { status } = response;
     const rejection = this.rejection();
     if (rejection) throw rejection;
-    if (run.cancelled && !isError(status)) throw unfit(CANCELLED);
+    if (run.cancelled && !isError(status)) throw unsupported(CANCELLED);
     const rule = ruleFor(status).transaction;
     if (rule === 'rollback' || run.grace || (await this.isFailure(response))) return false;
     if (!isError(status)) {
@@ -145,12 +152,13 @@ export class Handling<Request extends object> {
     return !key || this.store(key, response);
   }
 
-  /** The transaction waits for `isFailure` too. */
+  /** Applies the option `isFailure`. Its use of the pool is watched, because the transaction waits for it too. */
   private isFailure(response: HttpResponse): Promise<boolean> {
     const watcher = this.run.watcher && { pool: this.transaction.pool, onUse: this.checks.onPoolUse };
     return watched(watcher, () => isFailure(this.route.options, response, this.log));
   }
 
+  /** Stores the response and sends COMMIT. Returns false for a transient status, or a 4xx in an aborted transaction. */
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
     const result = toStoredResult(this.route.options, response);
     const finish = key.finish(result, STATE);
@@ -179,8 +187,12 @@ export class Handling<Request extends object> {
     return failure instanceof ResponseNotStoredError ? undefined : failure;
   }
 
+  /**
+   * Checks the status that the framework has chosen for an error after a rollback, and returns a 500 response to
+   * replace a success. `isHandlers` is false if the error is that of COMMIT.
+   */
   private review(cause: unknown, isHandlers: boolean, status: number): HttpResponse | undefined {
-    if (!isError(status)) return problem(new ConfigurationError(misfit(DISGUISED), { cause }), this.log);
+    if (!isError(status)) return problem(new ConfigurationError(withRemedy(FALSE_SUCCESS), { cause }), this.log);
     if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
   }
 

@@ -92,6 +92,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     }
   }
 
+  /** Begins the transaction and reserves the key, if any. Returns the handler's response, or else the stored one. */
   private async transact(exchange: Exchange<Request>, report: Report, scope?: string, key?: Key, reserve?: Call) {
     const { pool, settings } = this;
     const { isolationLevel, scopeSetting, durableReplays } = this.options;
@@ -130,7 +131,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
 
 const rolledBack = (status: number) => (isServerError(status) ? 'failed' : 'freed');
 
-/** For an error that the framework handles, after the rollback. */
+/** Reports the outcome of an error that the framework handles, once the status of its response is known. */
 function reportRaised<Request>(exchange: Exchange<Request>, report: Report, error: unknown): void {
   if (!report.isExpected) return;
   // After a rollback of writes, 500 replaces a status below 400.

@@ -2,7 +2,7 @@
 import { ResponseNotStoredError, UnavailableError } from '../database/errors.js';
 import { watched, type Watcher } from '../database/shared-transaction/other-connections.js';
 import { currentTransaction } from '../database/shared-transaction/pool.js';
-import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
+import { withRemedy, unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { problem } from '../http/problem.js';
 import type { HttpResponse } from '../http/response.js';
 import { isRaisedSuccess } from '../http/thrown.js';
@@ -140,7 +140,10 @@ export class Run {
     this.cancelled ||= this.isUndecided;
   }
 
-  /** Reports that the handler's function has returned, or with `wasAsync`, that its promise has settled. */
+  /**
+   * Reports that the handler's function has returned, or with `wasAsync`, that its promise has settled. Starts a timer
+   * that aborts the request if the handler then stays idle without completing its response.
+   */
   returned(wasAsync: boolean): void {
     const { transaction, settings } = this;
     // A function that returns no promise may be waiting for a slow callback, which earlier releases let finish.
@@ -157,7 +160,7 @@ export class Run {
         ticks = Math.min(ticks, IDLE_TICKS_WITHOUT_CLIENT);
       } else if (ticks >= IDLE_TICKS && wasAsync && settings.isStrict) {
         this.abort(
-          unfit(`the handler has ended, but ${transaction.unfinished() ?? 'it has not responded'}`, NOT_STORED),
+          unsupported(`the handler has ended, but ${transaction.unfinished() ?? 'it has not responded'}`, NOT_STORED),
         );
       }
     }, TICK_MS);
@@ -176,20 +179,22 @@ export class Run {
     );
   }
 
-  /** The handler may retry indefinitely. */
+  /** Aborts at once after a temporary failure of the transaction, which the handler might retry indefinitely. */
   private onFailure(error: Error): void {
     if (error instanceof UnavailableError) this.abort(error);
   }
 
+  /** Aborts the request, with a message that adds what it was probably waiting for. */
   private giveUp(reason: string): void {
     const unfinished = this.transaction.unfinished();
     let message = withEntry(reason, NOT_STORED);
-    if (unfinished) message = misfit(`${reason}: ${unfinished}`, NOT_STORED);
+    if (unfinished) message = withRemedy(`${reason}: ${unfinished}`, NOT_STORED);
     else if (this.transaction.pool.waitingCount)
-      message = misfit(`${reason}: ${POOL_EXHAUSTED}`, 'concurrent-requests-can-stall');
+      message = withRemedy(`${reason}: ${POOL_EXHAUSTED}`, 'concurrent-requests-can-stall');
     this.abort(new ResponseNotStoredError(message));
   }
 
+  /** Marks the run as decided, and stops its timers. Returns false if it already was. */
   private settle(): boolean {
     if (this.settled) return false;
     clearTimeout(this.timer);

@@ -1,6 +1,6 @@
 // The checks of the option `unusedTransaction`: a handler that ignores its transaction, or uses other connections.
 import { unwatched } from '../database/shared-transaction/other-connections.js';
-import { misfit, unfit } from '../database/shared-transaction/rejection-errors.js';
+import { withRemedy, unsupported } from '../database/shared-transaction/rejection-errors.js';
 import type { RouteOptions } from '../http/options.js';
 import { withEntry } from '../support/troubleshooting.js';
 import type { Run } from './run.js';
@@ -13,7 +13,7 @@ const BYPASSED =
   "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
   "run it on transactionOf(request) or the adapter's transactionalPool(), " +
   'or on a separate pool if it must survive a rollback';
-const SECOND_CONNECTION = misfit(
+const SECOND_CONNECTION = withRemedy(
   "the handler or a response hook used a second connection of the route's pool while the request held one, " +
     'which deadlocks once concurrent requests hold them all; ' +
     'run that query on transactionOf(request) or on a separate pool',
@@ -38,30 +38,35 @@ export class UseChecks {
     };
   }
 
-  /** A request that must wait may never end, so it is reported at once. */
+  /** Records the use of a second connection. A request that must wait may never end, so it is reported at once. */
   readonly onPoolUse = (mustWait: boolean): void => {
     this.hasUsedPool = true;
     if (mustWait) unwatched(() => this.warnOnce(SECOND_CONNECTION));
   };
 
+  /** Warns or throws if the handler has succeeded without any query in its transaction. */
   afterSuccess(): void {
     const { unusedTransaction = 'warn' } = this.options;
     if (this.run.transaction.blocks.count || this.hasBypassed) return;
-    if (unusedTransaction === 'error') throw unfit(UNUSED, BYPASS);
-    if (unusedTransaction === 'warn') this.warnOnce(misfit(UNUSED, BYPASS));
+    if (unusedTransaction === 'error') throw unsupported(UNUSED, BYPASS);
+    if (unusedTransaction === 'warn') this.warnOnce(withRemedy(UNUSED, BYPASS));
   }
 
-  /** Only now is it known that the connection was not for a write, which has a more exact message. */
+  /** Warns of a second connection, unless it was used for a write, which has its own message. */
   afterRequest(): void {
     if (this.hasUsedPool && !this.hasBypassed) this.warnOnce(SECOND_CONNECTION);
   }
 
+  /**
+   * Handles a write on another connection: returns the error that rejects it, or warns on a route without a mode.
+   * `isOlder` says that the client was taken before the handler started.
+   */
   private onBypass(isOlder: boolean): Error | undefined {
     const { run, options } = this;
     if (!run.isUndecided) return undefined; // An error handler may use the pool.
     this.hasBypassed = true;
     if (isOlder || run.settings.isStrict || options.unusedTransaction === 'error') {
-      return run.transaction.fail(unfit(BYPASSED, BYPASS));
+      return run.transaction.fail(unsupported(BYPASSED, BYPASS));
     }
     this.warnOnce(withEntry(BYPASSED, BYPASS));
   }

@@ -53,7 +53,7 @@ class Pump {
   private output!: ReadableStreamDefaultController<Uint8Array>;
   private onStall: () => void = ignore;
   private onDemand: () => void = ignore;
-  private patience?: NodeJS.Timeout;
+  private graceTimer?: NodeJS.Timeout;
   private isGone = false;
   private isCanceled = false;
   private hasGivenUp = false;
@@ -80,10 +80,11 @@ class Pump {
     void this.run().finally(() => {
       disconnected.removeEventListener('abort', leave);
       this.isGone = true;
-      clearTimeout(this.patience);
+      clearTimeout(this.graceTimer);
     });
   }
 
+  /** Copies the body to `stream`, records the outcome, and only then sends the end of the response. */
   private async run(): Promise<void> {
     const { claim, copy, response } = this;
     const head = { status: response.status, headers: [...response.headers] };
@@ -126,11 +127,11 @@ class Pump {
     }
   }
 
-  /** Without a client, the body has the time of one lease to end. */
+  /** Handles a disconnect. The body then has the time of one lease to end. */
   private leave(): void {
     if (this.isGone) return;
     this.isGone = true;
-    this.patience = setTimeout(() => this.giveUp(), this.claim.lease.ms).unref();
+    this.graceTimer = setTimeout(() => this.giveUp(), this.claim.lease.ms).unref();
     this.onDemand();
   }
 

@@ -33,7 +33,10 @@ export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQ
   return toFingerprint(request.method, pathname + search, await digest.finish());
 }
 
-/** Returns false if the stream exceeds the limit. Cancels the stream then, or when `aborted` rejects. */
+/**
+ * Passes each chunk to `onChunk`. Returns false if the stream exceeds the limit. Cancels the stream then, or when
+ * `aborted` rejects.
+ */
 export async function read(
   stream: ReadableStream<Uint8Array> | null,
   maxBytes: number,

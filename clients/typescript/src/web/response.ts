@@ -1,7 +1,7 @@
 // Conversion to the Fetch API's Response.
 import { type HttpResponse, isStreamHeader } from '../http/response.js';
 
-/** Adds the `outerHeaders` that the response does not override. */
+/** Builds a `Response`. Adds the `outerHeaders` that the response does not override. */
 export function toResponse({ status, statusMessage, headers, body }: HttpResponse, outerHeaders?: Headers): Response {
   const all = new Headers(outerHeaders);
   for (const [name] of headers) all.delete(name);

@@ -55,6 +55,7 @@ export abstract class WebExchange<Context extends object> implements Exchange<Co
     return toResponse({ ...response, headers: this.captured!.allHeaders });
   }
 
+  /** Reads the handler's whole response and reports it to `run`. Aborts the run if it is too large or fails. */
   protected async capture(run: Run, original: Response): Promise<void> {
     try {
       run.isStreaming = true;

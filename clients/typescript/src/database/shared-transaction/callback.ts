@@ -13,7 +13,10 @@ import { SharedTransaction } from './transaction.js';
 // A test's fake timers may replace the method later.
 const nextTick = process.nextTick.bind(process);
 
-/** `pool` is the one to which the client will return. It runs the queries that follow the COMMIT. */
+/**
+ * Creates the shared transaction for a callback. `pool` is the one to which the client will return. It runs the queries
+ * that follow the COMMIT.
+ */
 export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTransaction =>
   new SharedTransaction(pool ?? client, client, { savepoint: 'pg_idempotency_callback' });
 
@@ -95,6 +98,7 @@ export async function withoutOtherWrites<T>(database: object, callback: () => T)
   }
 }
 
+/** Overrides the client's `query`, and returns a function that restores the inherited or previous method. */
 function replaceQuery(client: Partial<Pick<ClientBase, 'query'>>, query: ClientBase['query']): () => void {
   const previous = client.query;
   client.query = query;

@@ -36,6 +36,7 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
   }) as PoolClient;
 }
 
+/** Runs `work` after the transaction has committed. Rejects if it rolls back. */
 export async function whenCommitted<T>(transaction: SharedTransaction, work: () => Promise<T>): Promise<T> {
   // After a rollback the key is free, so a retry would repeat any work that committed now.
   return (await transaction.ended) ? work() : transaction.rejectQuery();
@@ -51,7 +52,10 @@ export function withCallback(query: (statement: Statement, values?: unknown[]) =
   };
 }
 
-/** A proxy keeps `instanceof` working, which ORMs use to recognize a pool. The target keeps its own `methods`. */
+/**
+ * Returns a view of `target` in which `methods` replace its members, without changing the target. It is a proxy,
+ * because ORMs recognize a pool with `instanceof`.
+ */
 export function override<T extends object>(target: T, methods: Record<string | symbol, unknown>): T {
   const holder = (name: string | symbol) => (Object.hasOwn(methods, name) ? methods : target);
   return new Proxy(target, {

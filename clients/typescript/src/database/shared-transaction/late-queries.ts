@@ -12,7 +12,9 @@ const { logs, listener } = (shared[STATE] ??= { logs: new WeakMap(), listener: o
 const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ');
 const HAS_OWN_POLICY = /--unhandled[-_]rejections[= ](?!throw)/.test(FLAGS);
 
-/** Makes `log` receive the error if nothing handles it. */
+/**
+ * Returns the error, and registers it so that an unhandled rejection with it is logged and does not end the process.
+ */
 export function tolerate<T>(error: T, log: Log): T {
   if (HAS_OWN_POLICY || !(error instanceof Error)) return error;
   logs.set(error, log);
@@ -21,6 +23,7 @@ export function tolerate<T>(error: T, log: Log): T {
   return error;
 }
 
+/** Logs an unhandled rejection that `tolerate` has registered, and leaves any other to Node.js. */
 function onRejection(reason: unknown): void {
   if (process.listenerCount('unhandledRejection') > 1) return; // The application has its own policy.
   const log = logFor(reason);
@@ -30,7 +33,10 @@ function onRejection(reason: unknown): void {
   void Promise.reject(reason);
 }
 
-/** An ORM keeps the driver's error in a property, or only copies its message. */
+/**
+ * Finds the log that `tolerate` has registered for this error or one that it wraps. An ORM keeps the driver's error in
+ * a property, or only copies its message.
+ */
 function logFor(reason: unknown, depth = 3): Log | undefined {
   if (!(reason instanceof Error) || !depth) return undefined;
   const inner = [reason.cause, ...Object.values(reason)].map((value) => logFor(value, depth - 1));

@@ -22,6 +22,7 @@ const prepared = new WeakSet<object>();
 /** The watcher in whose context each client was taken. */
 const takers = new WeakMap<object, Watcher | undefined>();
 
+/** Runs `work` in an asynchronous context whose use of the pool is reported to `watcher`. */
 export const watched = <T>(watcher: Watcher | undefined, work: () => T): T =>
   current.getStore() === watcher ? work() : current.run(watcher, work);
 
@@ -49,6 +50,7 @@ export function prepareWatching(pool: Pool): void {
 
 const isExhausted = (pool: Pool): boolean => pool.totalCount - pool.idleCount + pool.waitingCount >= pool.options?.max;
 
+/** Wraps the client's `query` once, to report each query to the current watcher, which may reject a write. */
 function prepareClient(pool: Pool, client: PoolClient): void {
   if (prepared.has(client)) return;
   prepared.add(client);

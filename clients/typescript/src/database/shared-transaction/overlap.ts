@@ -2,9 +2,9 @@
 import { accessOf } from '../sql-text/access.js';
 
 /** The tables on which one of the handler's transactions relies. Its queries are read only if another overlaps it. */
-export class Footprint {
+export class TableUse {
   /** A table that another client has changed or locked, although it would have had to wait for this transaction. */
-  overtakenOn?: string;
+  conflict?: string;
 
   private readonly unread = new Set<string>();
   private readonly locked = new Set<string>();
@@ -15,10 +15,10 @@ export class Footprint {
   }
 
   /**
-   * Accounts for the query of another client. The result is still that of a serial order if this transaction runs no
-   * further query. With `usesSnapshot`, the isolation level protects reads too.
+   * Sets `conflict` if another client's query would have had to wait for this transaction, or with `usesSnapshot`,
+   * affects a table that it has read. That is harmless as long as this transaction runs no further query.
    */
-  async meet(text: string, usesSnapshot: () => Promise<boolean>): Promise<void> {
+  async compare(text: string, usesSnapshot: () => Promise<boolean>): Promise<void> {
     const { locks, writes, tables } = accessOf(text);
     if (!locks && !writes) return;
     for (const own of this.unread) {
@@ -27,9 +27,9 @@ export class Footprint {
       for (const table of access.reads) this.read.add(table);
     }
     this.unread.clear();
-    if (locks) this.overtakenOn ??= tables.find((table) => this.locked.has(table));
+    if (locks) this.conflict ??= tables.find((table) => this.locked.has(table));
     const shared = tables.find((table) => this.read.has(table));
-    if (shared && !this.overtakenOn && (await usesSnapshot())) this.overtakenOn = shared;
+    if (shared && !this.conflict && (await usesSnapshot())) this.conflict = shared;
   }
 }
 
@@ -37,7 +37,7 @@ export class Footprint {
 export class SessionLocks {
   private readonly taken = new Map<object, Set<string>>();
 
-  /** Returns false if another client holds the lock that this query takes. */
+  /** Tracks a query's advisory lock or unlock. Returns false if another client holds the lock that this query takes. */
   admit(client: object, text: string, values: unknown[] = []): boolean {
     const call = /advisory_(un)?lock(?:_all)?\s*\(/i.exec(text);
     if (!call) return true;

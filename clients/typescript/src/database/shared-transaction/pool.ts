@@ -47,7 +47,9 @@ export function requestPool(pool: Pool, transaction?: SharedTransaction): Pool {
   return view;
 }
 
+/** Returns a pool's `query` and `connect`, which use the transaction that `find` returns, or else the pool itself. */
 export function poolMethods(pool: Pool, find: () => SharedTransaction | undefined) {
+  /** Calls `inside` if the transaction is open. Otherwise calls `outside`, after the COMMIT if one is still due. */
   function route<T>(inside: (transaction: SharedTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
     const transaction = find();
     if (!transaction || errorHandling.getStore() === transaction) return withoutContext(outside);
@@ -74,6 +76,6 @@ export function poolMethods(pool: Pool, find: () => SharedTransaction | undefine
   };
 }
 
-/** A new connection must not inherit a request's context. */
+/** Runs `work` outside the request's asynchronous context, which a new connection must not inherit. */
 const withoutContext = <T>(work: () => T): T =>
   currentTransaction.getStore() ? currentTransaction.run(undefined, work) : work();

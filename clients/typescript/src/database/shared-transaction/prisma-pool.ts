@@ -85,6 +85,7 @@ export function prismaPool(pool: Pool): Pool {
 
 const notExtended = () => setupError(NOT_EXTENDED, 'a-write-bypasses-the-transaction');
 
+/** Returns a `query` that rejects statements that have bypassed `prismaExtension`, except transaction control. */
 const checkedQuery = (target: Pick<ClientBase, 'query'>) =>
   withCallback(async (statement, values) => {
     const text = typeof statement === 'string' ? statement : statement.text;

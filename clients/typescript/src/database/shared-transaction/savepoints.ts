@@ -5,7 +5,7 @@ import { column } from '../columns.js';
 import { IN_FAILED_TRANSACTION, sqlstate, unavailableError } from '../server-errors.js';
 import { FUNCTION_LOCK } from '../sql-text/access.js';
 import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
-import { Footprint, SessionLocks } from './overlap.js';
+import { TableUse, SessionLocks } from './overlap.js';
 import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejection-errors.js';
 import { Settings } from './settings.js';
 
@@ -38,7 +38,7 @@ interface Block {
   savepoint?: Savepoint;
   /** The positions of the savepoints that the handler itself has created. */
   inner?: Map<string, number>;
-  footprint?: Footprint;
+  tableUse?: TableUse;
   last: number;
   firstWrite?: number;
   /** Whether COMMIT needs the server: to detect an error, or to reset a transaction mode. */
@@ -52,9 +52,13 @@ const WRITES = new Set(['INSERT', 'UPDATE', 'DELETE', 'MERGE']);
 const OTHER_CHANGES = new Set(['CREATE', 'ALTER', 'DROP', 'GRANT', 'REVOKE', 'REFRESH', 'NOTIFY']);
 const OPAQUE = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 
+/** Builds the result of an emulated BEGIN, COMMIT or ROLLBACK. */
 const tag = (command: string): QueryResult => ({ command, rowCount: null, oid: 0, rows: [], fields: [] });
 
-/** An owner stands for one of the handler's clients. Calls must not overlap. */
+/**
+ * Emulates the handler's transaction blocks with savepoints on one connection. An owner stands for one of the handler's
+ * clients. Calls must not overlap.
+ */
 export class Blocks {
   /** The number of statements that the handler has run, apart from BEGIN, COMMIT and ROLLBACK. */
   count = 0;
@@ -70,6 +74,7 @@ export class Blocks {
   private lastCommitted = 0;
   private readonly outerSavepoints = new Map<string, number>();
   private readonly sessionLocks = new SessionLocks();
+  /** A savepoint that the next block can reuse, if no statement has run since its position. */
   private unused?: Savepoint;
   /** Whether the first savepoint exists, and releasing it would release none that the handler still needs. */
   private mayRelease = false;
@@ -88,6 +93,7 @@ export class Blocks {
     return `SAVEPOINT ${this.options.savepoint}`;
   }
 
+  /** Runs one query of a client. BEGIN, COMMIT and ROLLBACK open or end the client's block instead of being sent. */
   async run(owner: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
     const commands = parse(statement, values);
     const [first] = commands;
@@ -107,6 +113,7 @@ export class Blocks {
     const block = this.open.get(owner);
     const isQuery = commands.every(({ kind }) => kind === 'query' || kind === 'set');
     if (block || !this.options.isolate || !isQuery) return this.execute(owner, block, commands, statement, values);
+    // The query gets its own savepoint, so that its failure does not abort the transaction.
     const implicit: Block = { last: 0, isImplicit: true };
     this.open.set(implicit, implicit);
     try {
@@ -124,6 +131,9 @@ export class Blocks {
     await this.admit(owner, block, parse(cursor), textOf(cursor));
   }
 
+  /**
+   * Ends the client's block. A commit only records its statements as committed; a rollback returns to its savepoint.
+   */
   async end(owner: object, commit: boolean): Promise<QueryResult> {
     const block = this.open.get(owner);
     if (!block) return tag(commit ? 'COMMIT' : 'ROLLBACK');
@@ -150,6 +160,7 @@ export class Blocks {
     if (!isDestroyed) this.settings.release(owner);
   }
 
+  /** Handles the handler's COMMIT or ROLLBACK. A ROLLBACK that is meant for the key's transaction fails the request. */
   private endByHandler(owner: object, commit: boolean): Promise<QueryResult> {
     // This ROLLBACK is meant for the whole transaction. It succeeds, so that it does not hide the error that caused it.
     const isWhole = !this.open.has(owner) && !this.connection.holds(owner) && !this.options.autocommits;
@@ -157,6 +168,7 @@ export class Blocks {
     return this.end(owner, commit);
   }
 
+  /** Opens a block for the client. `modes` is the rest of the BEGIN statement, such as READ ONLY. */
   private async begin(owner: object, modes: string): Promise<QueryResult> {
     // Parallel transactions on one client cannot be told apart.
     if (this.open.has(owner) && !this.connection.holds(owner)) throw this.connection.fail(nestedBegin());
@@ -171,6 +183,7 @@ export class Blocks {
     return tag('BEGIN');
   }
 
+  /** Checks and sends a query, and records from its command tags whether it has written or ended the transaction. */
   private async execute(
     owner: object,
     block: Block | undefined,
@@ -224,14 +237,16 @@ export class Blocks {
     }
   }
 
+  /** Compares a query with the other open blocks. Throws if its own block already conflicts with another client. */
   private async checkOverlap(block: Block | undefined, text: string): Promise<void> {
-    if (block?.footprint?.overtakenOn) throw this.connection.fail(overlapped(block.footprint.overtakenOn));
+    if (block?.tableUse?.conflict) throw this.connection.fail(overlapped(block.tableUse.conflict));
     for (const other of this.open.values()) {
-      if (other !== block) await other.footprint?.meet(text, () => this.usesSnapshot());
+      if (other !== block) await other.tableUse?.compare(text, () => this.usesSnapshot());
     }
-    if (block) (block.footprint ??= new Footprint()).add(text);
+    if (block) (block.tableUse ??= new TableUse()).add(text);
   }
 
+  /** Tracks the handler's own savepoints. ROLLBACK TO forgets the settings and writes that it undoes. */
   private noteSavepoint(block: Block | undefined, command: Command): void {
     const savepoints = block ? (block.inner ??= new Map<string, number>()) : this.outerSavepoints;
     if (!block) this.mayRelease = false;
@@ -243,7 +258,10 @@ export class Blocks {
     if ((block.firstWrite ?? 0) > (position ?? 0)) block.firstWrite = undefined;
   }
 
-  /** Fails the transaction if any statement after the position belongs to another client or is already committed. */
+  /**
+   * Whether a rollback to `position` would undo only this block's statements. Fails the transaction if any statement
+   * after the position belongs to another client or is already committed.
+   */
   private mayUndo(block: Block, position: number): boolean {
     const others = [...this.open.values()].filter((other) => other !== block);
     if (this.lastCommitted <= position && others.every((other) => other.last <= position)) return true;
@@ -251,7 +269,10 @@ export class Blocks {
     return false;
   }
 
-  /** A rollback to a savepoint keeps the snapshot, so a retry after a serialization failure would fail again. */
+  /**
+   * Fails the request with 503 if the handler has rolled back a serialization failure. A rollback to a savepoint keeps
+   * the snapshot, so a retry after a serialization failure would fail again.
+   */
   private async preventRetry(): Promise<void> {
     const cause = this.serializationFailure;
     this.serializationFailure = undefined;
@@ -266,6 +287,7 @@ export class Blocks {
     return this.isolation === 'repeatable read' || this.isolation === 'serializable';
   }
 
+  /** Returns a savepoint at the current position. It reuses one if possible, which saves a round trip. */
   private async savepoint(): Promise<Savepoint> {
     const { unused } = this;
     this.unused = undefined;
@@ -278,6 +300,7 @@ export class Blocks {
     return { name, position: this.count };
   }
 
+  /** Tests whether the transaction is aborted by creating a savepoint, which the next block can reuse. */
   private async isAborted(): Promise<boolean> {
     try {
       this.unused = await this.savepoint();

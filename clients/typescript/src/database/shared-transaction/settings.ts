@@ -21,7 +21,10 @@ const DECIDE_ACCESS = new Set([
 ]);
 const TUNING = /^((pg_)?idempotency|auto_explain|hnsw|ivfflat|pg_hint_plan|pg_trgm)\./;
 
-/** Row security policies and triggers read custom settings. Timeouts and planner settings expose nothing. */
+/**
+ * Whether the setting can affect which rows a query may access. Row security policies and triggers read custom
+ * settings. Timeouts and planner settings expose nothing.
+ */
 const decidesAccess = (name: string): boolean =>
   name === COMPUTED || DECIDE_ACCESS.has(name) || (name.includes('.') && !TUNING.test(name));
 
@@ -31,7 +34,10 @@ export class Settings {
 
   private readonly changes = new Map<string, Change[]>();
 
-  /** `position` is the number of the statement. Without `holder`, the value is meant to last. */
+  /**
+   * Records a change of a setting that affects access or durability. `position` is the number of the statement. Without
+   * `holder`, the value is meant to last.
+   */
   assign({ name = COMPUTED, value, isLocal }: Assignment, position: number, holder?: object): void {
     if (name !== 'synchronous_commit' && !decidesAccess(name)) return;
     const changes = this.changes.get(name) ?? [];
@@ -39,11 +45,15 @@ export class Settings {
     this.changes.set(name, changes);
   }
 
+  /** Forgets the changes after `position`, which a rollback to a savepoint has undone. */
   undo(position: number): void {
     for (const changes of this.changes.values()) while ((changes.at(-1)?.position ?? 0) > position) changes.pop();
   }
 
-  /** The session values of a client that returns to the pool can reach any later query, with or without a key. */
+  /**
+   * Stops treating a released client's settings as private to it. The session values of a client that returns to the
+   * pool can reach any later query, with or without a key.
+   */
   release(client: object): void {
     for (const changes of this.changes.values()) {
       for (const change of changes) if (change.holder === client) change.holder = undefined;

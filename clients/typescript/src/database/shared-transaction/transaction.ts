@@ -112,12 +112,13 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     if (this.onChange) inNextTurn(this.onChange);
   }
 
-  /** Call it when the transaction has ended. */
+  /** Records that the transaction has ended, which runs or rejects the queries that wait for its COMMIT. */
   close(committed: boolean): void {
     this.isOpen = false;
     this.resolveEnded(committed);
   }
 
+  /** Returns the error for a query that is no longer accepted. If nothing handles it, it is only logged. */
   closedError(): Error {
     return tolerate(
       this.failure ?? new ResponseNotStoredError(withEntry(ENDED, 'a-handler-cannot-run-in-the-transaction')),
@@ -131,6 +132,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     throw this.closedError();
   }
 
+  /** Prevents the commit and all further queries. Returns the first such error, for the caller to throw. */
   fail(error: Error): Error {
     this.mustClose = true;
     this.failure ??= error;
@@ -138,6 +140,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     return this.closedError();
   }
 
+  /** Sends a statement directly, without the queue and the checks that apply to the handler's queries. */
   async send(statement: Statement, values?: unknown[]): Promise<QueryResult> {
     try {
       return await unwatched(() => this.clientQuery(statement, values));
@@ -167,6 +170,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     return results;
   }
 
+  /** Records what a statement's error means for the connection and the transaction, and returns the error. */
   private noteError(error: unknown): unknown {
     // The rejected statement may have been the handler's cleanup.
     this.mustClose ||= this.isOpen && sqlstate(error) === IN_FAILED_TRANSACTION;

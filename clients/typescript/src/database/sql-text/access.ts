@@ -19,10 +19,12 @@ const BEFORE_TABLE = new Set(['from', 'join', 'using', 'into', 'update', 'lock',
 const BEFORE_UPDATE = new Set(['(', ')', 'analyze', 'verbose']);
 const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'order', 'limit', 'for', 'returning']);
 
+/** Scans the tokens of a query for writes, locks and table names. It is a heuristic, and does not parse the SQL. */
 export function accessOf(text: string): Access {
   const access: Access = { writes: false, locks: false, tables: [], reads: [] };
   for (const tokens of tokenize(text)) {
     let clause = '';
+    /** Records the table name that starts at this token, without TABLE, ONLY and its schema. */
     const addTableAt = (index: number) => {
       while (tokens[index] === 'table' || tokens[index] === 'only') index++;
       while (tokens[index + 1] === '.') index += 2;
@@ -34,6 +36,7 @@ export function accessOf(text: string): Access {
       const [previous, next] = [tokens[index - 1], tokens[index + 1]];
       if (previous === '.' && next !== '(') continue;
       if ((token === 'update' || token === 'share') && ['for', 'key', 'do'].includes(previous)) {
+        // FOR UPDATE, FOR SHARE, their KEY variants, or ON CONFLICT DO UPDATE.
         access.locks = true;
       } else if (next === '(' && /(^|_)lock(_|$)/.test(token)) {
         access.locks = true;

@@ -25,7 +25,7 @@ const NOTABLE =
   /^\s*(?:begin|start|commit|end|rollback|abort|prepare|savepoint|release|(?:re)?set|\/\*|--)|;\s*\S|set_config/i;
 const ALIASES: Record<string, string> = { authorization: 'session_authorization', schema: 'search_path' };
 
-/** pg-query-stream keeps its text in a cursor. */
+/** Returns the SQL text of any argument of `query`, or ''. pg-query-stream keeps its text in a cursor. */
 export function textOf(statement: Statement | object): string {
   if (typeof statement === 'string') return statement;
   const { text, cursor } = (statement ?? {}) as { text?: unknown; cursor?: object };
@@ -44,6 +44,7 @@ export function parse(statement: Statement | object, values?: unknown[]): Comman
 export const isBoundary = ({ kind }: Command): boolean =>
   kind === 'begin' || kind === 'commit' || kind === 'rollback' || kind === 'ends';
 
+/** Parses a transaction control statement. Returns undefined for any other. */
 function control(tokens: string[]): Command | undefined {
   const [verb, second] = tokens;
   const rest = tokens.slice(second === 'work' || second === 'transaction' ? 2 : 1);
@@ -68,6 +69,7 @@ function control(tokens: string[]): Command | undefined {
   }
 }
 
+/** Parses SET or RESET. Returns undefined for any other statement. */
 function set([verb, ...tokens]: string[]): Command | undefined {
   if (verb !== 'set' && verb !== 'reset') return undefined;
   const isLocal = tokens[0] === 'local' && tokens[1] !== '.';
@@ -79,6 +81,7 @@ function set([verb, ...tokens]: string[]): Command | undefined {
   return { kind: 'set', assignments: [{ name: ALIASES[name] ?? name.toLowerCase(), value, isLocal }] };
 }
 
+/** Finds the set_config() calls of an ordinary statement. A SELECT that does nothing else counts as `set`. */
 function query(tokens: string[], parameters: unknown[]): Command {
   const assignments: Assignment[] = [];
   const others: string[] = [];
@@ -96,6 +99,7 @@ function query(tokens: string[], parameters: unknown[]): Command {
   return { kind: onlySets ? 'set' : 'query', assignments };
 }
 
+/** Returns the tokens of each argument of a call. `start` follows the opening parenthesis. */
 function argumentsAt(tokens: string[], start: number): string[][] {
   const list: string[][] = [[]];
   for (let index = start, depth = 0; index < tokens.length; index++) {

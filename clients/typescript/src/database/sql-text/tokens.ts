@@ -47,7 +47,10 @@ export function tokenize(text: string): string[][] {
   return tokens.length ? [...statements, tokens] : statements;
 }
 
-/** A regular expression for the whole token would overflow its stack after some million escapes. */
+/**
+ * Returns the position after the quoted token that begins at `start`, in which a doubled quote is an escape. A regular
+ * expression for the whole token would overflow its stack after some million escapes.
+ */
 function endOfQuoted(text: string, start: number, hasEscapes: boolean): number {
   for (let index = start + 1; index < text.length; index++) {
     if (hasEscapes && text[index] === '\\') index++;
@@ -56,16 +59,16 @@ function endOfQuoted(text: string, start: number, hasEscapes: boolean): number {
   return text.length;
 }
 
-/** Block comments can be nested. */
+/** Returns the position after a block comment, which may contain nested ones. `start` follows its opening. */
 function endOfComment(text: string, start: number): number {
-  const marks = /\/\*|\*\//g;
-  marks.lastIndex = start;
+  const delimiters = /\/\*|\*\//g;
+  delimiters.lastIndex = start;
   for (let depth = 1; depth;) {
-    const mark = marks.exec(text);
-    if (!mark) return text.length;
-    depth += mark[0] === '/*' ? 1 : -1;
+    const match = delimiters.exec(text);
+    if (!match) return text.length;
+    depth += match[0] === '/*' ? 1 : -1;
   }
-  return marks.lastIndex;
+  return delimiters.lastIndex;
 }
 
 /** Removes the quotation marks of a string or an identifier. */

@@ -18,7 +18,7 @@ export interface BodyDigest {
 
 type Parser = (body: Buffer) => Steps<string | undefined>;
 
-/** A compressed body is hashed as it was sent. */
+/** Returns the incremental digest for a content type. A compressed body is hashed as it was sent. */
 export function bodyDigest(contentType = '', contentEncoding = 'identity'): BodyDigest {
   const media = contentEncoding === 'identity' ? partition(contentType, ';')[0].trim().toLowerCase() : '';
   if (media === 'multipart/form-data') return new MultipartDigest(contentType);
@@ -55,6 +55,7 @@ class ParsedDigest implements BodyDigest {
     return `bytes:${hash.digest('hex')}`;
   }
 
+  /** Returns the buffered bytes, and empties the buffer. */
   private take(): Buffer {
     const body = this.body.view();
     this.body = new Bytes();

@@ -42,6 +42,10 @@ export const requote = (path: string): string =>
 export const queryDigest = (query: string): string | Promise<string> =>
   query ? complete(formDigest(Buffer.from(query, 'latin1'))) : NO_QUERY;
 
+/**
+ * Hashes URL-encoded data in three passes: it normalizes the escapes of each pair, sorts the pairs by name, and hashes
+ * them in that order. It works on offsets in one buffer, so a large form needs no object for each pair.
+ */
 export function* formDigest(body: Buffer): Steps<string> {
   // Each pair is written as "name=value&". Escaping triples a byte at most, and a pair without "=" needs one more.
   const pairs = Buffer.allocUnsafe(3 * body.length + 2);

@@ -58,6 +58,7 @@ export class JsonTokens {
       const unit = byte === BACKSLASH ? this.readEscape() : byte < 0x20 ? -1 : byte < 0x80 ? byte : this.readUtf8(byte);
       if (unit < 0) return 'invalid';
       if (unit > 0xffff) {
+        // A surrogate pair.
         this.writeUnit(0xd7c0 + (unit >> 10));
         this.writeUnit(0xdc00 + (unit & 0x3ff));
       } else {
@@ -88,6 +89,7 @@ export class JsonTokens {
     return true;
   }
 
+  /** Copies a run of digits, and returns whether there were any. Buffer.copy is used only for a long run. */
   private copyDigits(): boolean {
     const { input, position: start } = this;
     let end = start;
@@ -100,7 +102,7 @@ export class JsonTokens {
     return end > start;
   }
 
-  /** Returns the UTF-16 code unit, or a negative number. */
+  /** Reads the escape after a backslash. Returns its UTF-16 code unit, or a negative number if it is invalid. */
   private readEscape(): number {
     const letter = this.input[this.position++];
     if (letter !== LOWER_U) return UNESCAPED[letter] || -1;
@@ -109,6 +111,7 @@ export class JsonTokens {
     return unit;
   }
 
+  /** Reads the rest of the multibyte character that starts with `first`, and returns its code point. */
   private readUtf8(first: number): number {
     let following = first >= 0xf0 ? 3 : first >= 0xe0 ? 2 : 1;
     let point = first & (0x3f >> following);
@@ -116,6 +119,7 @@ export class JsonTokens {
     return point;
   }
 
+  /** Writes a UTF-16 code unit as printable ASCII, as a short escape, or as a Unicode escape. */
   private writeUnit(unit: number): void {
     const { output } = this;
     const letter = unit < 0x80 ? ESCAPED[unit] : 0;

@@ -12,7 +12,7 @@ const [OPEN_OBJECT, CLOSE_OBJECT, OPEN_ARRAY, CLOSE_ARRAY, COMMA, COLON] = Buffe
 /** Replaces the start of a value that is nested too deeply. It counts only if no duplicate member overrides it. */
 const TOO_DEEP = 0;
 
-/** Returns undefined if the document is invalid or nested too deeply. */
+/** Hashes the canonical form. Returns undefined if the document is invalid or nested too deeply. */
 export function* jsonDigest(body: Buffer): Steps<string | undefined> {
   if (!isUtf8(body)) return undefined;
   const sizes = { text: body.length, colons: 0, braces: 0, brackets: 0 };
@@ -27,6 +27,7 @@ export function* jsonDigest(body: Buffer): Steps<string | undefined> {
 /** Upper bounds: strings can contain the counted characters too. */
 type Sizes = Record<'text' | 'colons' | 'braces' | 'brackets', number>;
 
+/** Adds a range of the body to the sizes of the buffers. A character after "~" grows when it is escaped. */
 function measure(body: Buffer, start: number, end: number, sizes: Sizes): void {
   for (let index = start; index < end; index++) {
     const byte = body[index];
@@ -65,7 +66,7 @@ class Document {
     this.closers = Buffer.allocUnsafe(braces + brackets);
   }
 
-  /** Returns false for invalid JSON. */
+  /** Copies the tokens to `text`, and sorts each object when it closes. Returns false for invalid JSON. */
   *parse(): Steps<boolean> {
     const { tokens, text, closers } = this;
     let depth = 0;
@@ -122,6 +123,7 @@ class Document {
     }
   }
 
+  /** Hashes the segments in their linked order. Returns undefined if one has a value that is nested too deeply. */
   *digest(): Steps<string | undefined> {
     const { starts, links, text, segments } = this;
     const { length } = this.tokens;

@@ -50,6 +50,7 @@ export class MultipartDigest {
     this.onParsed(error);
   }
 
+  /** Creates a parser that adds each part to `parts`, and hashes its content as it arrives. */
   private createParser(contentType: string): BusboyInstance {
     const headers = { 'content-type': contentType };
     // Treating every part as a file streams it.
@@ -67,7 +68,10 @@ export class MultipartDigest {
     return parser.on('error', this.malformed).on('finish', () => this.stop());
   }
 
-  /** Writes one slice at a time. A queued write would run later, where its exceptions could not be caught. */
+  /**
+   * Passes the buffered bytes to the parser, one slice at a time, and yields to the event loop in between. A queued
+   * write would run later, where its exceptions could not be caught.
+   */
   private async feed(): Promise<void> {
     let resumed = performance.now();
     do {
@@ -87,6 +91,7 @@ export class MultipartDigest {
     this.feeding = undefined;
   }
 
+  /** Hashes the list of parts, sorted by name, with fields before files of the same name. */
   private *digest(): Steps<string> {
     const { parts } = this;
     const order = yield* sort(Uint32Array.from(parts.keys()), (a, b) => {

@@ -24,12 +24,15 @@ export async function toFingerprint(method: string, target: string, body: string
   return { method, path: requote(path), query: await queryDigest(query), body };
 }
 
-/** Returns a copy of the option's value, which has been checked. */
+/** Returns the option `fingerprintSecret` as an HMAC key, if it is set. */
 export function secretOf({ fingerprintSecret }: { fingerprintSecret?: string | Uint8Array }): KeyObject | undefined {
   return fingerprintSecret ? createSecretKey(Buffer.from(fingerprintSecret)) : undefined;
 }
 
-/** With a secret, a copy of the database is not enough to guess a request's content. */
+/**
+ * Replaces the digests with their HMACs. With a secret, a copy of the database is not enough to guess a request's
+ * content.
+ */
 export function withSecret(fingerprint: Fingerprint, secret?: KeyObject): Fingerprint {
   if (!secret) return fingerprint;
   const hmac = (digest: string) => `hmac:${createHmac('sha256', secret).update(digest).digest('hex')}`;

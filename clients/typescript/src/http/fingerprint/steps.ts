@@ -8,6 +8,7 @@ export type Steps<T> = Generator<void, T, void>;
 export const STEP = 64 * 1024;
 export const TIME_SLICE_MS = 5;
 
+/** Runs the steps to their result, and yields to the event loop after each time slice. */
 export async function complete<T>(steps: Steps<T>): Promise<T> {
   let resumed = performance.now();
   for (let step = steps.next(); ; step = steps.next()) {

@@ -17,10 +17,11 @@ export class EndEvents implements Client {
   private hasSwallowedClose = false;
   private isComplete = false;
   private hasFinished = false;
-  private patience?: NodeJS.Timeout;
-  private patienceMs?: number;
+  private graceTimer?: NodeJS.Timeout;
+  private graceMs?: number;
   private readonly outerListeners: unknown[];
 
+  /** Wraps the response's `emit`, to hold back `close` and to emit `finish` at most once. */
   constructor(private readonly response: ServerResponse) {
     this.outerListeners = endListeners(response);
     wrap(response, 'emit', (args, emit) => {
@@ -38,15 +39,12 @@ export class EndEvents implements Client {
 
   /** From now on, a disconnect is hidden for a limited time, because the handler may be waiting for it. */
   limit(ms: number): void {
-    this.patienceMs = ms;
-    if (this.isGone && this.isHiding) this.patience ??= setTimeout(() => this.giveUp(), ms).unref();
+    this.graceMs = ms;
+    if (this.isGone && this.isHiding) this.graceTimer ??= setTimeout(() => this.giveUp(), ms).unref();
   }
 
-  onUselessWrite(): void {
-    this.giveUp();
-  }
-
-  private giveUp(): void {
+  /** Stops hiding a disconnect although the response is incomplete, so that it will not be stored. */
+  giveUp(): void {
     if (this.isGone && this.isHiding) this.onGiveUp();
     this.reveal();
   }
@@ -56,7 +54,7 @@ export class EndEvents implements Client {
     if (!this.isHiding) return;
     this.isHiding = false;
     this.isComplete = isComplete;
-    clearTimeout(this.patience);
+    clearTimeout(this.graceTimer);
     if (!this.isGone) return;
     this.setClosed(true);
     const { response, outerListeners } = this;
@@ -65,6 +63,7 @@ export class EndEvents implements Client {
     );
   }
 
+  /** Tells only the handler's listeners that the response has ended, while its last bytes are still held back. */
   finishForHandler(): void {
     Object.defineProperty(this.response, 'writableFinished', { value: true, configurable: true });
     notifyHandler(this.response, this.outerListeners);
@@ -76,10 +75,11 @@ export class EndEvents implements Client {
     return emit('finish');
   }
 
+  /** Records a disconnect, but makes the response look open, and wakes any writer that waits for `drain`. */
   private hide(): void {
     this.isGone = true;
     this.setClosed(false);
-    if (this.patienceMs) this.limit(this.patienceMs);
+    if (this.graceMs) this.limit(this.graceMs);
     this.response.emit('drain');
   }
 

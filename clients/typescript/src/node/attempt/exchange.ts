@@ -34,7 +34,10 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     return this.caller?.closed || this.response.headersSent;
   }
 
-  /** Rejects with any error that the framework should handle. */
+  /**
+   * Claims the key, and then starts the handler or sends a replay or an error response. Rejects with any error that the
+   * framework should handle.
+   */
   async serve(route: AttemptRoute<Request>, handler: Handler): Promise<void> {
     const { reply, response } = this;
     const events = new EndEvents(response); // The client may also leave while the key is being claimed.

@@ -16,7 +16,10 @@ type Tapped = ServerResponse & { [TAP]?: Tap };
 
 const TAP = Symbol('tap');
 
-/** Call it before other middleware wraps the response's methods, so that the tap sees that middleware's output. */
+/**
+ * Installs a tap if the request may have a key. Call it before other middleware wraps the response's methods, so that
+ * the tap sees that middleware's output.
+ */
 export function observeResponse(request: IncomingMessage, response: Tapped): void {
   if (mayHaveKey(request) && typeof response?.writeHead === 'function') response[TAP] ??= new Tap(response);
 }
@@ -27,7 +30,7 @@ export const tapOf = (response: Tapped): Tap | undefined => response[TAP];
 export interface Client {
   readonly isGone: boolean;
   /** Called for a write that has no client and that cannot be stored either. */
-  onUselessWrite(): void;
+  giveUp(): void;
 }
 
 interface Recording {
@@ -42,7 +45,9 @@ interface Recording {
   isDiscarded?: true;
 }
 
+/** Intercepts a response's `writeHead`, `write` and `end`. They pass through until `record` or `replace` is called. */
 export class Tap {
+  /** The methods that currently replace the original ones. */
   private layer?: Partial<Methods>;
   private recording?: Recording;
   private readonly original = {} as Methods;
@@ -105,6 +110,7 @@ export class Tap {
     });
   }
 
+  /** Writes the status and headers of another response, in place of all that were set. */
   private sendHead({ status, headers, body }: HttpResponse): unknown {
     const { response } = this;
     for (const name of response.getHeaderNames()) response.removeHeader(name);
@@ -146,6 +152,7 @@ export class Tap {
     }
   }
 
+  /** Handles `response.write`: copies the chunk and forwards it, but holds back one that completes the body. */
   private write(recording: Recording, args: unknown[]): unknown {
     const { response, original } = this;
     const { copy, client, held } = recording;
@@ -154,7 +161,7 @@ export class Tap {
     if (!chunk) return original.write(...args); // Throws.
     if (!response.headersSent) response.writeHead(response.statusCode);
     if (recording.isDiscarded) return this.layer!.write!(...args);
-    if (client.isGone && !copy.body) client.onUselessWrite();
+    if (client.isGone && !copy.body) client.giveUp();
     copy.append(chunk);
     if (client.isGone) return skipWrite(args);
     // With a Content-Length, the client does not wait for the end of the response.
@@ -164,6 +171,7 @@ export class Tap {
     return skipWrite(args);
   }
 
+  /** Handles `response.end`: reports the complete response, and holds back the real call until `release`. */
   private end(recording: Recording, args: unknown[]): unknown {
     const { response, original } = this;
     const { copy, held } = recording;
@@ -204,6 +212,7 @@ function toBuffer([data, encoding]: unknown[]): Buffer | undefined {
   return ArrayBuffer.isView(data) ? Buffer.from(data as Uint8Array) : undefined;
 }
 
+/** Acts like a successful `write` without sending anything: schedules its callback, and returns true. */
 function skipWrite(args: unknown[]): true {
   const callback = args.find(isCallback);
   if (callback) inNextTurn(callback);

@@ -1,4 +1,20 @@
 // One run of a handler on a Node response: finds out when the handler has ended, and whether the response is its own.
+//
+// The adapter calls `enter` to start the handler, and `return` when its function ends. It calls `handOver`, `raise` or
+// `discard` if the framework receives a result or an error. Independently, the tap reports that the response is
+// complete or has failed. These events can occur in the following orders:
+//
+// 1. The handler responds and returns, or it returns and then the framework or a callback responds. The outcome is
+//    recorded, and then the client gets the last bytes.
+// 2. The handler responds and keeps running. The last bytes wait for up to GRACE_MS, and the outcome is recorded when
+//    the handler returns. If it has failed by then, the response is not stored.
+// 3. The handler fails before it responds. The error handler's response counts as the handler's, as in 1.
+// 4. Middleware responds, for example after a timeout. That response is sent, but not stored. A response of uncertain
+//    origin is treated the same way if the handler keeps running or fails.
+// 5. The response fails, is replaced, or does not end in time after a disconnect. Nothing is stored.
+//
+// The second argument of `claim.finish` says whether the handler has certainly stopped. Only then may a retry run a
+// repeatable operation again.
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
 import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from '../../attempt/claim.js';
@@ -23,18 +39,27 @@ export class Run {
   /** Resolves when the response has been passed on to the client. */
   readonly released: Promise<void>;
 
-  /** Timers with a lower ID were created before the handler started. */
+  /** Identifies this run in `context`. Timers with a lower ID were created before the handler started. */
   private readonly startId = new AsyncResource('pg-idempotency').asyncId();
+  /** Resolves when the adapter calls `return`. */
   private readonly returned: Promise<void>;
+  /** Resolves `returned`. */
   private onReturn: () => void = ignore;
+  /** Who first wrote to the response. Undefined until the response begins. */
   private origin?: Origin;
+  /** Whether `returned` has resolved, for code that cannot wait. */
   private hasReturned = false;
-  private hasHandedOver = false;
-  private hasRaised = false;
+  /** What the handler has given to the framework to respond with, if anything. An error overrides a result. */
+  private handedOver?: 'result' | 'error';
+  /** Whether `response.end` has been called. The tap may still be holding back the last bytes. */
   private hasEndedResponse = false;
+  /** Whether `raise` was called after the response had begun. */
   private hasFailedAfterResponding = false;
 
-  /** `reply` is Fastify's, whose `send` runs hooks before it writes. */
+  /**
+   * Starts watching the response. `claim` records the outcome, `tap` copies the response and holds back its end, and
+   * `events` hides a disconnect from the application. `reply` is Fastify's, whose `send` runs hooks before it writes.
+   */
   constructor(
     private readonly claim: Claim,
     private readonly tap: Tap,
@@ -61,7 +86,7 @@ export class Run {
   }
 
   /** Whether the client has disconnected before the response began. */
-  get isUnanswered(): boolean {
+  get lostClientEarly(): boolean {
     return this.events.isGone && !this.origin;
   }
 
@@ -84,14 +109,14 @@ export class Run {
 
   /** The handler has given a result to the framework, which responds. */
   handOver(): void {
-    this.hasHandedOver = true;
+    this.handedOver ??= 'result';
     this.events.limit(this.claim.lease.ms);
   }
 
   /** The handler has given an error to the framework. Returns true if its complete response is still being sent. */
   raise(): boolean {
     this.handOver();
-    this.hasRaised = true;
+    this.handedOver = 'error';
     this.hasFailedAfterResponding ||= this.origin !== undefined;
     if (this.response.headersSent && !this.hasEndedResponse) this.tap.fail();
     return this.response.headersSent && this.hasEndedResponse;
@@ -104,40 +129,48 @@ export class Run {
     if (this.events.isGone) this.tap.fail();
   }
 
+  /** Infers from the asynchronous context who is writing. A timer that is older than the handler is a middleware's. */
   private findOrigin(): Origin {
-    if (this.hasHandedOver || context.getStore() === this.startId) return 'handler';
+    if (this.handedOver || context.getStore() === this.startId) return 'handler';
     const isTimer = 'refresh' in executionAsyncResource();
     return isTimer && executionAsyncId() < this.startId ? 'middleware' : 'uncertain';
   }
 
+  /** Waits until the response is complete or has failed, records the outcome, and sends the bytes that were held. */
   private async supervise(): Promise<void> {
     const outcome = await this.tap.record(this.claim, this.events);
     if (typeof outcome !== 'string') await this.recordResponse(outcome);
     else if (this.claim.replacedStatus) await this.claim.finish(outcome, false);
     // Abandoning a stream does not stop the code that writes to it.
     else if (this.events.isGone && this.origin !== 'middleware') await this.claim.finish(outcome, false);
-    else if (this.hasReturned) await this.claim.finish(outcome, this.hasHandedOver);
+    else if (this.hasReturned) await this.claim.finish(outcome, !!this.handedOver);
     else
-      void within(FAILING_MS, this.returned).then(() => this.claim.finish(outcome, this.hasReturned && this.hasRaised));
+      void within(FAILING_MS, this.returned).then(() =>
+        this.claim.finish(outcome, this.hasReturned && this.handedOver === 'error'),
+      );
     this.tap.release();
     this.events.reveal(typeof outcome !== 'string');
   }
 
-  /** Resolves when the response may be sent. If the handler is still running then, the outcome is recorded later. */
+  /**
+   * Records a complete response, or a failure if it is not the handler's. Resolves when the response may be sent. If
+   * the handler is still running then, the outcome is recorded later.
+   */
   private async recordResponse(response: Captured): Promise<void> {
     if (!this.hasReturned) await nextTurn();
     if (!this.hasReturned) {
+      // The handler may be waiting for the response's `finish` event, while the response waits for the handler.
       process.nextTick(() => this.events.finishForHandler());
       await nextTurn();
     }
     const hasOutlived = !this.hasReturned;
     const isCertain = this.origin === 'handler';
     // A handler that has not sent the response continues, or fails when it tries to send its own.
-    const isOwn = isCertain || (this.origin !== 'middleware' && !hasOutlived && !this.hasRaised);
+    const isOwn = isCertain || (this.origin !== 'middleware' && !hasOutlived && this.handedOver !== 'error');
     const recorded = this.returned.then(() => {
       // A handler that responds inside its transaction fails afterward if the commit does.
       const own = this.hasFailedAfterResponding ? LATE_FAILURE : response;
-      return this.claim.finish(isOwn ? own : FOREIGN_RESPONSE, isCertain || hasOutlived || this.hasHandedOver);
+      return this.claim.finish(isOwn ? own : FOREIGN_RESPONSE, isCertain || hasOutlived || !!this.handedOver);
     });
     if (isCertain && hasOutlived) await within(GRACE_MS, this.returned);
     if (this.hasReturned) await recorded;

@@ -28,6 +28,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
   private run?: Run;
   private onErrorStatus?: (status?: number) => void;
 
+  /** Runs the request through the route, and then sends its response or passes its error to the framework. */
   async serve(route: TransactionRoute<Request>, handler: Handler): Promise<void> {
     const held = (this.held = new HeldResponse(this.response, this.reply.getHeaders()));
     this.handler = handler;
@@ -54,7 +55,10 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     this.onErrorStatus = listener;
   }
 
-  /** The framework may not respond at all to a client that has left. */
+  /**
+   * Calls `listener` with the status of the framework's error response, or without one if none is visible. The
+   * framework may not respond at all to a client that has left.
+   */
   private reportStatus(held: HeldResponse, listener: (status?: number) => void): void {
     if (this.response.headersSent || this.hasClientLeft()) return listener();
     this.response.once('close', () => listener());
@@ -69,6 +73,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     return this.response.destroyed || Boolean(this.raw.socket?.destroyed);
   }
 
+  /** Starts buffering the response, and calls the handler in the run's asynchronous context. */
   start(run: Run): void {
     const { raw, reply, held } = this;
     if (this.response.writableEnded || this.caller?.closed) throw TOO_LATE;

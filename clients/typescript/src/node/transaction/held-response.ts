@@ -132,6 +132,7 @@ export class HeldResponse {
     response.sendDate = true; // removeHeader('date') turns it off.
   }
 
+  /** Stops buffering, and sends a complete response to the client: the handler's, a replay or an error. */
   send(whole: HttpResponse): void {
     const { status, statusMessage, headers, body } = whole;
     const { response } = this;
@@ -171,6 +172,7 @@ export class HeldResponse {
     Object.assign(this.response, methods, { write: () => false });
   }
 
+  /** Calls the handler's `finish` and `close` listeners early, also later ones, because COMMIT is waiting for it. */
   private readonly finishForHandler = (): void => {
     if (!this.original) return;
     this.response.off('newListener', this.finishSoon).once('newListener', this.finishSoon);
@@ -179,6 +181,7 @@ export class HeldResponse {
 
   private readonly finishSoon = (): void => inNextTurn(this.finishForHandler);
 
+  /** Returns the headers that were added or changed since the handler started. */
   private newHeaders(): HeaderList {
     const headers: HeaderList = [];
     for (const name of this.response.getHeaderNames()) {
@@ -197,7 +200,10 @@ function checkStatus(status: number): number {
   throw Object.assign(new RangeError(`Invalid status code: ${status}`), { code: 'ERR_HTTP_INVALID_STATUS_CODE' });
 }
 
-/** Accepts the forms that writeHead does: an object, a list of pairs, or a list of alternating names and values. */
+/**
+ * Sets headers on the response. Accepts the forms that writeHead does: an object, a list of pairs, or a list of
+ * alternating names and values.
+ */
 function setHeaders(response: ServerResponse, headers?: HeaderMap | string[] | string[][]): void {
   if (!Array.isArray(headers)) {
     for (const name in headers) if (headers[name] !== undefined) response.setHeader(name, headers[name]);
