@@ -55,7 +55,7 @@ impl<S> tower_layer::Layer<S> for CaptureLayer {
 pub struct Capture<S>(S);
 
 /// This layer's ends of a request's channels.
-pub(super) struct Ticket {
+pub(super) struct Channels {
     pub progress: Arc<Progress>,
     pub status: oneshot::Sender<StatusCode>,
     pub recorded: oneshot::Receiver<()>,
@@ -63,13 +63,14 @@ pub(super) struct Ticket {
 
 /// The extension through which a claim finds this layer.
 #[derive(Clone)]
-pub(crate) struct Captured(Weak<Mutex<Option<Ticket>>>);
+pub(crate) struct Captured(Weak<Mutex<Option<Channels>>>);
 
 impl Captured {
-    /// Drops the ticket if the application has already responded, and that of an earlier run of the handler.
-    pub(super) fn register(&self, ticket: Ticket) {
+    /// Passes a claim's channels to the layer, replacing those of an earlier run of the handler. Drops them if the
+    /// application has already responded.
+    pub(super) fn register(&self, channels: Channels) {
         if let Some(slot) = self.0.upgrade() {
-            *lock(&slot) = Some(ticket);
+            *lock(&slot) = Some(channels);
         }
     }
 
@@ -78,7 +79,7 @@ impl Captured {
         if let Some(slot) = self.0.upgrade() {
             let progress = Arc::new(Progress::default());
             progress.set(Phase::Running);
-            lock(&slot).get_or_insert(Ticket {
+            lock(&slot).get_or_insert(Channels {
                 progress,
                 status: oneshot::channel().0,
                 recorded: oneshot::channel().1,
@@ -87,7 +88,7 @@ impl Captured {
     }
 }
 
-fn lock(slot: &Mutex<Option<Ticket>>) -> MutexGuard<'_, Option<Ticket>> {
+fn lock(slot: &Mutex<Option<Channels>>) -> MutexGuard<'_, Option<Channels>> {
     slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -111,9 +112,9 @@ where
         let inner = self.0.call(request);
         let future = async move {
             let response = inner.await?.into_response();
-            let ticket = lock(&slot).take();
-            Ok(match ticket {
-                Some(ticket) => confirm(ticket, response).await,
+            let channels = lock(&slot).take();
+            Ok(match channels {
+                Some(channels) => confirm(channels, response).await,
                 None => response,
             })
         };
@@ -122,7 +123,8 @@ where
     }
 }
 
-/// Moves to a task of its own if it is dropped after a claim. Other requests stay cancelable, and pay for no task.
+/// The request's future. Moves to a task of its own if it is dropped after a claim. Other requests stay cancelable, and
+/// pay for no task.
 struct Persistent<T: Send + 'static> {
     future: Option<BoxFuture<'static, T>>,
     captured: Captured,
@@ -139,6 +141,7 @@ impl<T: Send> Persistent<T> {
 }
 
 impl<T: Send> Drop for Persistent<T> {
+    /// Spawns the rest of the request if its handler has started, so that a disconnect does not cancel it.
     fn drop(&mut self) {
         let has_started = |slot: Arc<_>| lock(&slot).as_ref().is_some_and(|it| it.progress.get() != Phase::NotStarted);
         if self.captured.0.upgrade().is_some_and(has_started)
@@ -149,8 +152,9 @@ impl<T: Send> Drop for Persistent<T> {
     }
 }
 
-/// Delays the end of the response until the outcome is recorded, so that an immediate retry is a replay.
-async fn confirm(Ticket { progress, status, recorded }: Ticket, mut response: Response) -> Response {
+/// Reports the final status to the attempt's task, and delays the end of the response until the outcome is recorded, so
+/// that an immediate retry is a replay.
+async fn confirm(Channels { progress, status, recorded }: Channels, mut response: Response) -> Response {
     // Middleware can turn the handler's error into a 4xx response.
     if progress.attempt.get().is_some_and(|attempt| attempt.withhold(response.status())) {
         let withheld = std::mem::replace(&mut response, Error::outcome_unknown().into_response());
@@ -185,6 +189,7 @@ impl HttpBody for Delayed {
     type Data = Bytes;
     type Error = axum::BoxError;
 
+    /// Forwards each frame, but keeps one that may be the last in `last` until the outcome is recorded.
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Polled> {
         if self.last.is_none() {
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context));

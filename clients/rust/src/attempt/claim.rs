@@ -49,7 +49,7 @@ pub(super) async fn own(
     }
 }
 
-/// `begin_attempt` does not wait for a lease, so this polls for `wait_timeout`.
+/// Retries `claim` with backoff for up to `wait_timeout`, because `begin_attempt` does not wait for a lease.
 async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
@@ -64,6 +64,7 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
     }
 }
 
+/// Calls `begin_attempt` once. If that acquires the key, also finds out whether an earlier run may have acted.
 async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
     let row = owner.run(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
@@ -90,7 +91,8 @@ async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     Ok(Claim::Acquired(CurrentAttempt::new(key, provider_key, number, may_have_acted, withholds_refusals, lease)))
 }
 
-/// All routes share the default operation, so its contract must not let a handler run again.
+/// Ends the run and fails if the contract is repeatable, which the default operation must not be, because all routes
+/// share it. To find out, this tries `retry_attempt`, which fails for any other contract.
 async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
     match owner.transition("retry_attempt", NOT_STARTED).await {
         Err(Error::WrongState(_)) => Ok(()),

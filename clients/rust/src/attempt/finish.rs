@@ -35,6 +35,8 @@ pub(super) struct Reports {
     pub recorded: oneshot::Sender<()>,
 }
 
+/// Holds the lease until the handler and the middleware have finished. Then stores the response, or ends the run
+/// without one, and reports the outcome.
 pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAttempt, reports: Reports) {
     let Reports { progress, handler, status, observer, recorded } = reports;
     // The event if the runtime shuts down first.
@@ -58,7 +60,7 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
         (_, _, Err(_)) => fail("the application did not send the handler's response").await,
         (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
             Some(cause) => fail(&cause).await,
-            None => match store_patiently(config, owner, recording, &mut recorded).await {
+            None => match store_retrying(config, owner, recording, &mut recorded).await {
                 Ok(outcome) => outcome,
                 Err(Error::TransientStatus(_)) => fail(&transient_note(sent.as_u16())).await,
                 Err(error) => {
@@ -73,8 +75,8 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
     drop((observer, recorded));
 }
 
-/// Renews the lease until `attempt_timeout`, and also returns whether it has then made the key unknown. Mere expiry
-/// would let a repeatable handler run twice concurrently.
+/// Awaits `request` while renewing the lease. After `attempt_timeout`, marks the attempt as unknown, because mere
+/// expiry would let a repeatable handler run twice concurrently. The second result says whether it has done so.
 async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output = T>) -> (T, bool) {
     let mut request = pin!(request);
     if let Ok(ended) = owner.renewing(timeout(config.attempt_timeout, &mut request)).await {
@@ -95,7 +97,7 @@ async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output 
     }
 }
 
-/// Returns why the response is not an outcome. `sent` differs from its status if middleware has replaced it.
+/// Returns why the response must not be stored, if so. `sent` is its status after all middleware.
 async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Option<String> {
     let returned = recording.head.status;
     if let Some(status) = [returned, sent].into_iter().find(|it| status::effects(*it).attempt == Final::Never) {
@@ -109,8 +111,9 @@ async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Op
     }
 }
 
-/// After a temporary failure, lets the response leave, and continues trying for `attempt_timeout`.
-async fn store_patiently(
+/// Stores the response without its CORS headers, and retries temporary failures for up to `attempt_timeout`. After the
+/// first failure, drops `recorded`, so that the client no longer waits.
+async fn store_retrying(
     config: &Config,
     owner: &Owner,
     mut recording: Recording,
@@ -134,6 +137,8 @@ async fn store_patiently(
     }
 }
 
+/// Completes the attempt with the response, or with a 410 marker if the body must not or cannot be stored. If the
+/// contract lists the status as transient, fails the run instead.
 async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<RequestOutcome, Error> {
     let status = recording.head.status;
     if let Some(runs_again) = owner.fail_if_transient(status.as_u16()).await? {

@@ -71,8 +71,8 @@ impl Run {
         self.progress.set(Phase::Streaming);
         let (head, body) = response.into_parts();
         let remaining = announced_length(&head.headers, &body);
-        let tape = Tape { run: self, head: head.clone(), bytes: Vec::new(), is_whole: true, remaining };
-        let mut recorder = Recorder { body, tape: Some(tape), first: None };
+        let copy = Partial { run: self, head: head.clone(), bytes: Vec::new(), is_whole: true, remaining };
+        let mut recorder = Recorder { body, copy: Some(copy), first: None };
         // The server does not read an empty body.
         if recorder.body.is_end_stream() || remaining == Some(0) {
             recorder.finish();
@@ -90,12 +90,14 @@ impl Drop for Run {
     }
 }
 
-/// The server stops reading a body when it has sent this many bytes.
+/// Returns the body's exact size or Content-Length, if known. The server stops reading a body when it has sent this
+/// many bytes.
 pub(super) fn announced_length(headers: &HeaderMap, body: &Body) -> Option<u64> {
     body.size_hint().exact().or_else(|| headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok())
 }
 
-struct Tape {
+/// The copy of a response whose body has not ended. Dropping it reports that the response is incomplete.
+struct Partial {
     run: Run,
     head: response::Parts,
     bytes: Vec<u8>,
@@ -103,17 +105,19 @@ struct Tape {
     remaining: Option<u64>,
 }
 
+/// A response body that copies its data as it is read.
 struct Recorder {
     body: Body,
     /// `None` once the body has ended or failed.
-    tape: Option<Tape>,
+    copy: Option<Partial>,
     /// A frame that was read in advance.
     first: Option<Result<Frame<Bytes>, axum::BoxError>>,
 }
 
 impl Recorder {
+    /// Sends the copy to the attempt's task, at most once.
     fn finish(&mut self) {
-        if let Some(Tape { mut run, head, bytes, is_whole, .. }) = self.tape.take()
+        if let Some(Partial { mut run, head, bytes, is_whole, .. }) = self.copy.take()
             && let Some(report) = run.report.take()
         {
             let _ = report.send(Recording { head, body: bytes.into(), is_whole });
@@ -122,8 +126,8 @@ impl Recorder {
 
     /// Reads a body that has no reader any more, as long as it can be stored.
     async fn drain(&mut self) {
-        while let Some(tape) = &self.tape {
-            if !tape.is_whole {
+        while let Some(copy) = &self.copy {
+            if !copy.is_whole {
                 return self.finish();
             }
             poll_fn(|context| Pin::new(&mut *self).poll_frame(context)).await;
@@ -136,6 +140,7 @@ impl HttpBody for Recorder {
     type Data = Bytes;
     type Error = axum::BoxError;
 
+    /// Forwards a frame and copies its data. Discards the copy if the body fails or is shorter than announced.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -143,23 +148,23 @@ impl HttpBody for Recorder {
         if let Some(frame) = self.first.take() {
             return Poll::Ready(Some(frame));
         }
-        // A panic in the stream drops the tape.
-        let tape = self.tape.take();
+        // A panic in the stream drops the copy.
+        let copy = self.copy.take();
         let polled = Pin::new(&mut self.body).poll_frame(context);
-        self.tape = tape;
+        self.copy = copy;
         let frame = ready!(polled);
         let is_last = self.body.is_end_stream();
-        match (frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)), &mut self.tape) {
-            (Some(Ok(Some(data))), Some(tape)) => {
-                let room = tape.run.config.max_response_bytes - tape.bytes.len();
-                tape.bytes.extend_from_slice(&data[..room.min(data.len())]);
-                tape.is_whole &= data.len() <= room;
-                tape.remaining = tape.remaining.map(|remaining| remaining.saturating_sub(data.len() as u64));
-                if is_last || tape.remaining == Some(0) {
+        match (frame.as_ref().map(|frame| frame.as_ref().map(Frame::data_ref)), &mut self.copy) {
+            (Some(Ok(Some(data))), Some(copy)) => {
+                let space = copy.run.config.max_response_bytes - copy.bytes.len();
+                copy.bytes.extend_from_slice(&data[..space.min(data.len())]);
+                copy.is_whole &= data.len() <= space;
+                copy.remaining = copy.remaining.map(|remaining| remaining.saturating_sub(data.len() as u64));
+                if is_last || copy.remaining == Some(0) {
                     self.finish();
                 }
             }
-            (Some(Err(_)), _) | (_, Some(Tape { remaining: Some(1..), .. })) => self.tape = None,
+            (Some(Err(_)), _) | (_, Some(Partial { remaining: Some(1..), .. })) => self.copy = None,
             _ => self.finish(),
         }
         Poll::Ready(frame.map(|frame| frame.map_err(axum::Error::into_inner)))
@@ -181,14 +186,15 @@ impl HttpBody for Recorder {
 }
 
 impl Drop for Recorder {
-    /// The client has disconnected, or middleware has replaced the body.
+    /// Reads the rest of the body in a task, so that it is stored even if the client has disconnected or middleware has
+    /// replaced it.
     fn drop(&mut self) {
-        if let (Some(tape), Ok(runtime)) = (self.tape.take(), tokio::runtime::Handle::try_current()) {
-            let (limit, body) = (tape.run.config.attempt_timeout, mem::take(&mut self.body));
+        if let (Some(copy), Ok(runtime)) = (self.copy.take(), tokio::runtime::Handle::try_current()) {
+            let (limit, body) = (copy.run.config.attempt_timeout, mem::take(&mut self.body));
             let drain = async move {
-                let mut recorder = Self { body, tape: Some(tape), first: None };
+                let mut recorder = Self { body, copy: Some(copy), first: None };
                 let _ = tokio::time::timeout(limit, recorder.drain()).await;
-                recorder.tape = None;
+                recorder.copy = None;
             };
             runtime.spawn(drain.in_current_span());
         }

@@ -9,7 +9,7 @@ use sqlx::{PgPool, Row};
 use super::resolve::decision_for;
 use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
 use crate::core::drain::{describe, quote};
-use crate::core::recovery::{self, Decision, PAGE_ROWS, Setback, guarded, list};
+use crate::core::recovery::{self, Decision, NoVerdict, PAGE_ROWS, guarded, list};
 use crate::database::{BoxError, Error, Key, Options, checks, transaction};
 use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
@@ -143,14 +143,14 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
             let may_be_running = age < options.attempt_timeout.as_secs_f64();
             match recover(pool, key, row, may_be_running, &mut decide, &mut counts).await {
                 Ok(()) => {}
-                Err(Setback::Raced) => counts.raced += 1,
-                Err(Setback::Failed(cause)) => {
+                Err(NoVerdict::Raced) => counts.raced += 1,
+                Err(NoVerdict::Failed(cause)) => {
                     let message = format!("could not reconcile an attempt: {}", describe(key));
                     let cause = quote(&cause.to_string());
                     tracing::error!(target: "pg_idempotency::axum::attempt::recover", "{message} error={cause}");
                     counts.failed += 1;
                 }
-                Err(Setback::Fatal(error)) => return Err(error),
+                Err(NoVerdict::Fatal(error)) => return Err(error),
             }
         }
         if page.len() < PAGE_ROWS.into() {
@@ -159,6 +159,7 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     }
 }
 
+/// Asks `decide` about one listed attempt, commits the verdict, and increments its count.
 async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     pool: &PgPool,
     key: &Key,
@@ -166,11 +167,11 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     may_be_running: bool,
     decide: &mut impl FnMut(UnsettledAttempt) -> F,
     counts: &mut RecoveryCounts,
-) -> Result<(), Setback> {
+) -> Result<(), NoVerdict> {
     let mut verdict = Verdict::RunAgain;
     if row.try_get("needs_decision")? {
         if recovery::is_taken(pool, key).await? {
-            return Err(Setback::Raced);
+            return Err(NoVerdict::Raced);
         }
         let attempt = unsettled(key, row)?;
         verdict = match guarded("decide", async { decide(attempt).await }).await? {
@@ -183,10 +184,10 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
             (Decision::Completed(value), record, &mut counts.recovered)
         }
         Verdict::Recovered(_) if row.try_get("is_not_http")? => {
-            return Err(Setback::Failed("attempt() cannot replay Recovered::new; use Recovered::value".into()));
+            return Err(NoVerdict::Failed("attempt() cannot replay Recovered::new; use Recovered::value".into()));
         }
         Verdict::Recovered(Recovered { response: Stored::Http(response), record }) => {
-            let decision = decision_for(*response).await.map_err(|error| Setback::Failed(error.into()))?;
+            let decision = decision_for(*response).await.map_err(|error| NoVerdict::Failed(error.into()))?;
             (decision, record, &mut counts.recovered)
         }
         // Nothing has happened, and the client has not returned.
@@ -202,6 +203,7 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     Ok(())
 }
 
+/// Converts a listed row to the argument of `decide`.
 fn unsettled(key: &Key, row: &PgRow) -> sqlx::Result<UnsettledAttempt> {
     let time = |name| -> sqlx::Result<SystemTime> {
         Ok(UNIX_EPOCH + Duration::try_from_secs_f64(row.try_get(name)?).unwrap_or_default())

@@ -66,6 +66,7 @@ pub fn resolve_attempt<'a, 'c: 'a>(
     }
 }
 
+/// Validates and reads a response, and returns the verdict that stores it.
 pub(super) async fn decision_for(response: Response) -> Result<Decision, Error> {
     let (head, body) = response.into_parts();
     // The database would reject a higher status too, but by aborting the caller's transaction.

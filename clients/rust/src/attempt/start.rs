@@ -8,7 +8,7 @@ use sqlx::Row;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
-use super::capture_layer::{Captured, Ticket};
+use super::capture_layer::{Captured, Channels};
 use super::claim::{self, Claim};
 use super::finish::Reports;
 use super::recorder::{Phase, Progress, Run};
@@ -38,6 +38,8 @@ pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Up
     }
 }
 
+/// Spawns the task that claims the key, connects it to `CaptureLayer`, and waits for the claim. The inner result is the
+/// `Run` if the key was acquired, and otherwise the response to send instead of running the handler.
 async fn claim_key(
     config: &Arc<Config>,
     request: &mut Parts,
@@ -50,7 +52,7 @@ async fn claim_key(
     let (claim_sender, claim) = oneshot::channel();
     let ((handler_sender, handler), (status_sender, status)) = (oneshot::channel(), oneshot::channel());
     let ((recorded_sender, recorded), progress) = (oneshot::channel(), Arc::new(Progress::default()));
-    captured.register(Ticket { progress: progress.clone(), status: status_sender, recorded });
+    captured.register(Channels { progress: progress.clone(), status: status_sender, recorded });
 
     let reports =
         Reports { progress: progress.clone(), handler, status, observer: observer.clone(), recorded: recorded_sender };

@@ -207,7 +207,8 @@ impl IdempotencyLayer {
         self.with(|config| (config.attempt_pool, config.derived_pool) = (Some(pool), DerivedPool::default()))
     }
 
-    /// `Layer::layer` cannot do the check, because axum may call it only when a connection or a request arrives.
+    /// Changes an option, and panics if the options are then invalid. `Layer::layer` cannot do the check, because axum
+    /// may call it only when a connection or a request arrives.
     #[expect(clippy::panic, reason = "like an invalid route, an invalid option must stop the application's start")]
     fn with(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(Arc::make_mut(&mut self.0));

@@ -12,7 +12,8 @@ use crate::transaction::begin::{Role, Slot};
 const EXEMPT: &str = "the route's layer runs inside another layer, which would protect a request that the route \
     exempts; exempt the route from the outer layer too";
 
-/// Returns true if the inner layer must pass the request on unchanged. After an error, a retry can use the key.
+/// Returns true if an outer layer holds the key, so that the inner layer must pass the request on unchanged. Fails if
+/// an essential option then differs, which leaves the key free, and warns of any other difference.
 pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -> Result<bool, Error> {
     let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
     let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
@@ -57,12 +58,12 @@ fn is_essential(name: &str, inner: &Config) -> bool {
     }
 }
 
-/// The path itself could contain the client's data.
+/// Returns the route's pattern, for messages. The path itself could contain the client's data.
 fn route(request: &Parts) -> &str {
     request.extensions.get().map_or("a fallback", axum::extract::MatchedPath::as_str)
 }
 
-/// Functions and `attempt_pool` are not compared.
+/// Returns the names of the options that differ. Functions and `attempt_pool` are not compared.
 fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
     let (outer_calls, inner_calls) = (&outer.options, &inner.options);
     let options = [

@@ -53,6 +53,8 @@ where
         self.inner.poll_ready(context)
     }
 
+    /// Runs one request: checks for an outer layer, prepares the transaction that `Tx` can begin, claims the key in
+    /// attempt mode, calls the handler, and then ends the transaction and records the response.
     fn call(&mut self, request: Request<B>) -> Self::Future {
         // Only the original is known to be ready.
         let clone = self.inner.clone();

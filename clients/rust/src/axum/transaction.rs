@@ -104,7 +104,8 @@ impl DerefMut for Tx {
 }
 
 impl Drop for Tx {
-    /// A panic may be caught, or happen in a spawned task, and the response may still report success.
+    /// Records a panic, which prevents the commit. A panic may be caught, or happen in a spawned task, and the response
+    /// may still report success.
     fn drop(&mut self) {
         self.0.panicked |= std::thread::panicking();
     }

@@ -186,6 +186,7 @@ pub async fn attempt<R: IntoCompletion>(
     result
 }
 
+/// Stores the provider's response, unless its status is transient. Every error says that the provider was called.
 async fn store<T: Serialize + DeserializeOwned>(
     owner: &Owner,
     completion: Completion<T>,
@@ -203,6 +204,7 @@ async fn store<T: Serialize + DeserializeOwned>(
     result.map_err(|error| error.after_call(Some(encoded.response)))
 }
 
+/// Runs `record`, except for a refusal, and completes the attempt in the same transaction.
 async fn finish<T: DeserializeOwned>(
     owner: &Owner,
     encoded: &Completion<String>,

@@ -64,7 +64,7 @@ impl Running {
 }
 
 impl Drop for Running {
-    /// Also runs if the runtime shuts down first.
+    /// Unregisters the run, and warns if its outcome was not recorded, as when the runtime shuts down first.
     fn drop(&mut self) {
         if self.is_open() {
             self.warn("the outcome could not be recorded");

@@ -22,7 +22,8 @@ const MAYBE_TRANSIENT: std::ops::Range<u16> = 400..600;
 pub(crate) struct Lease(Arc<Mutex<Option<(Instant, Duration)>>>);
 
 impl Lease {
-    /// `sent` is the time before the statement was sent, so that the lease ends here no later than in the database.
+    /// Records that the database has granted or renewed the lease. `sent` is the time before the statement was sent, so
+    /// that the lease ends here no later than in the database.
     pub fn confirm(&self, sent: Instant, length: Duration) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((sent, length));
     }
@@ -31,7 +32,7 @@ impl Lease {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Also true if no renewal has succeeded in time, as when it waits for a connection.
+    /// Returns true if the lease was lost, or if no renewal has succeeded in time.
     pub fn is_lost(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).is_none_or(|(sent, length)| sent.elapsed() >= length)
     }
@@ -48,6 +49,7 @@ pub(crate) enum Ending<'a> {
     MarkUnknown(&'a str),
 }
 
+/// Holds the fencing token of one run, and sends that run's statements.
 pub(crate) struct Owner {
     pub pool: PgPool,
     pub key: Key,
@@ -116,7 +118,7 @@ impl Owner {
         Ok(self.run(|| statements::may_call(&self.key.options, function)).await?.try_get(0)?)
     }
 
-    /// Runs `work`, and then waits for a running renewal, which holds a lock on the record.
+    /// Runs `work` while renewing the lease. Then waits for a running renewal, which holds a lock on the record.
     pub async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
         let done = Notify::new();
         let renewals = async {
@@ -141,7 +143,8 @@ impl Owner {
         futures_util::future::join(work, renewals).await.0
     }
 
-    /// Returns true if a retry will run again. If a statement fails, the lease expires, which is also safe.
+    /// Ends the run without a response. Returns true if a retry will run again. If a statement fails, the lease
+    /// expires, which is also safe.
     pub async fn end(&self, ending: Ending<'_>) -> bool {
         match ending {
             Ending::Release(note) => {
@@ -162,7 +165,7 @@ impl Owner {
         }
     }
 
-    /// Returns the new state.
+    /// Releases a repeatable attempt, and marks any other as unknown. Returns the new state.
     async fn fail(&self, note: &str) -> Result<String, Error> {
         if let Some(row) = self.run_unless_legacy(|| self.call("fail_attempt", "$5").bind(note)).await? {
             return Ok(row.try_get("state")?);
@@ -191,6 +194,7 @@ impl Owner {
         Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
     }
 
+    /// Closes a failed run, and warns unless the attempt is finished. Returns true if a retry will run again.
     fn failed(&self, state: &str, note: &str) -> bool {
         // The confirmation of a commit was lost, or another run has finished the attempt.
         if !matches!(state, "completed" | "refused" | "abandoned") {
@@ -200,7 +204,7 @@ impl Owner {
         state == "released"
     }
 
-    /// Returns the new state.
+    /// Calls an SQL function that takes the token and a note. Returns the new state.
     pub async fn transition(&self, function: &str, note: &str) -> Result<String, Error> {
         Ok(self.run(|| self.call(function, "$5").bind(note)).await?.try_get("state")?)
     }
@@ -231,6 +235,7 @@ impl Owner {
         Ok(statements::fetch_pooled(&self.pool, statement).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
     }
 
+    /// Builds a call whose arguments are the key, the token and `argument`, which the caller binds from `$5`.
     fn call(&self, function: &str, argument: &str) -> Statement {
         statements::call(&self.key, "state", function, &format!("$4::uuid, {argument}")).bind(&self.token)
     }
@@ -244,7 +249,8 @@ fn log_not_ended(error: &Error) {
     tracing::debug!(target: LOG, error = error as &dyn StdError, "could not end the attempt");
 }
 
-/// Retries after a temporary failure. After a restart of the server, every idle connection of the pool fails once.
+/// Retries `action` after a temporary failure other than a pool or lock timeout. The number of tries exceeds the pool's
+/// size, because after a restart of the server, every idle connection fails once.
 pub(crate) async fn reconnecting<T, F>(pool: &PgPool, action: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

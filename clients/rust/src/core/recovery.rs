@@ -47,7 +47,7 @@ impl Decision {
 }
 
 /// Why a key has not got its verdict.
-pub(crate) enum Setback {
+pub(crate) enum NoVerdict {
     Raced,
     Failed(BoxError),
     /// The other keys would fail too.
@@ -55,7 +55,7 @@ pub(crate) enum Setback {
 }
 
 /// Classifies an error of the crate's own statements.
-impl<E: Into<Error>> From<E> for Setback {
+impl<E: Into<Error>> From<E> for NoVerdict {
     fn from(error: E) -> Self {
         let error = error.into();
         match error {
@@ -103,15 +103,15 @@ pub(crate) async fn settle(
     row: &PgRow,
     decision: Decision,
     record: Option<Box<Record>>,
-) -> Result<(), Setback> {
+) -> Result<(), NoVerdict> {
     let statement = decision.statement(key, "recover_attempts", row.try_get("expected_token")?);
     let connection = transaction::acquire(pool).await?;
     let mut transaction = Transaction::begin(connection, "BEGIN").await?;
-    let failed = |error: Error| Setback::Failed(error.into());
+    let failed = |error: Error| NoVerdict::Failed(error.into());
     let result = async {
         let verdict = without_long_wait(transaction.connection(), statement).await?;
         if verdict.try_get("replayed")? {
-            return Err(Setback::Raced);
+            return Err(NoVerdict::Raced);
         }
         if let Some(record) = record {
             transaction.forbid_commit().await?;
@@ -124,7 +124,8 @@ pub(crate) async fn settle(
     transaction.end(result).await
 }
 
-/// A worker that hangs in `record` holds its key's lock, which must not keep other workers from the remaining keys.
+/// Runs the statement with a `lock_timeout` of one second, and then restores the setting. A worker that hangs in
+/// `record` holds its key's lock, which must not keep other workers from the remaining keys.
 async fn without_long_wait(connection: &mut PgConnection, statement: statements::Statement) -> sqlx::Result<PgRow> {
     let set = |value| sqlx::query("SELECT pg_catalog.set_config('lock_timeout', $1, true)").bind(value);
     let usual: String = sqlx::query_scalar("SHOW lock_timeout").fetch_one(&mut *connection).await?;
@@ -134,8 +135,8 @@ async fn without_long_wait(connection: &mut PgConnection, statement: statements:
     Ok(row)
 }
 
-/// Runs the application's code, whose panic must not starve the other keys.
-pub(crate) async fn guarded<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, Setback> {
+/// Runs the application's callback, and turns its error or panic into a failure of this key only.
+pub(crate) async fn guarded<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, NoVerdict> {
     let result = AssertUnwindSafe(work).catch_unwind().await;
-    result.unwrap_or_else(|_| Err(format!("{name} panicked").into())).map_err(Setback::Failed)
+    result.unwrap_or_else(|_| Err(format!("{name} panicked").into())).map_err(NoVerdict::Failed)
 }

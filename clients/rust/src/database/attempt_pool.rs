@@ -13,6 +13,7 @@ const MAX_CONNECTIONS: u32 = 4;
 pub(crate) struct DerivedPool(Arc<OnceLock<(PgPool, oneshot::Sender<()>)>>);
 
 impl DerivedPool {
+    /// Returns a small pool with the current settings of the application's pool. The first call creates it.
     pub fn get(&self, application: &PgPool) -> PgPool {
         // Without a cache, sqlx parses and binds separately, and a pooler could use two connections for that.
         let settings = (*application.connect_options()).clone().statement_cache_capacity(32);

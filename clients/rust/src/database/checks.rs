@@ -22,12 +22,13 @@ pub(crate) fn lease(lease: Duration) -> Result<(), Error> {
     require((SHORTEST..=LONGEST_LEASE).contains(&lease), "lease must be 1 millisecond to 30 days")
 }
 
-/// With no time to finish, a running handler would be declared to have done nothing.
+/// Checks the recovery job's `attempt_timeout`. With no time to finish, a running handler would be declared to have
+/// done nothing.
 pub(crate) fn recovery_timeout(timeout: Duration) -> Result<(), Error> {
     require(timeout >= SHORTEST, "attempt_timeout must be at least 1 millisecond; pass that of the operation's routes")
 }
 
-/// The database's error for an invalid operation would reach the client as status 400.
+/// Checks the form `name:vN`. The database's error for an invalid operation would reach the client as status 400.
 pub(crate) fn operation(operation: &str) -> Result<(), Error> {
     let is_plain = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit();
     let is_valid = operation.split_once(":v").is_some_and(|(name, version)| {

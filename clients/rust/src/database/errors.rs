@@ -75,7 +75,8 @@ macro_rules! reasons {
                 }
             }
 
-            /// An error without a reason is returned as the cause of `ResponseNotStored`.
+            /// Splits the error into its variant's constructor and its detail. An error without a reason is returned as
+            /// the cause of `ResponseNotStored`.
             fn into_parts(self) -> (fn(Detail) -> Self, Detail) {
                 match self {
                     $(Self::$variant(detail) => (Self::$variant, detail),)+
@@ -216,7 +217,8 @@ impl Error {
         Self::OutcomeUnknown(Detail::new("the outcome of the request with this idempotency key is not known yet"))
     }
 
-    /// After a provider call, a status such as 400 would tell the client that nothing has happened.
+    /// Adds that the provider was called, and attaches its response. An error with a 4xx status other than 409 becomes
+    /// `ResponseNotStored`, because that status would tell the client that nothing has happened.
     pub(crate) fn after_call(self, response: Option<String>) -> Self {
         const CALLED: &str = "the provider was called, but its response may not be stored";
         let (variant, detail): (fn(Detail) -> Self, _) = if matches!(self.http_status(), 409 | 500..) {
@@ -237,7 +239,7 @@ impl Error {
         self.cause().and_then(reported).is_some_and(|reported| reported.code() == sqlstate)
     }
 
-    /// A write fails in this way behind a transaction's fence.
+    /// Returns true if a write failed in a read-only transaction, as it does after application code has ended ours.
     pub(crate) fn is_read_only(&self) -> bool {
         self.has_sqlstate("25006")
     }
@@ -245,6 +247,7 @@ impl Error {
     /// Returns the paths that a mismatch lists, in the format of docs/reference-errors.md#differing-paths.
     pub(crate) fn differing_paths(&self) -> Option<Vec<&str>> {
         let detail = reported(self.cause()?)?.detail()?;
+        // This wording is frozen, because released packages parse it.
         let list = detail.strip_prefix("Reason: idempotency_request_mismatch. Differing paths: ")?.strip_suffix('.')?;
         let (mut rest, mut paths) = (list.strip_suffix(", and possibly more").unwrap_or(list), Vec::new());
         while let Some(end) = [", /", ", …", ", ..."].iter().filter_map(|separator| rest.find(separator)).min() {
@@ -260,12 +263,14 @@ pub(super) fn reported(error: &sqlx::Error) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
 }
 
-/// Citus drops the constraint name of a worker's error, so DETAIL repeats the reason.
+/// Returns the error's reason. Citus drops the constraint name of a worker's error, so DETAIL repeats the reason.
 fn server_reason(reported: &PgDatabaseError) -> Option<&str> {
+    // Parses a frozen wording: every release of the database objects must keep this prefix of DETAIL.
     reported.constraint().or_else(|| Some(reported.detail()?.strip_prefix("Reason: ")?.split_once('.')?.0))
 }
 
-/// The server has one message for all wrong states. DETAIL names the state, and HINT the remedy.
+/// For a wrong state, joins the message, DETAIL and HINT. The server has one message for all wrong states. DETAIL names
+/// the state, and HINT the remedy.
 fn explained_wrong_state(reported: &PgDatabaseError) -> Option<String> {
     let state = reported.detail()?.strip_prefix("Reason: idempotency_wrong_state.")?;
     Some(format!("{}.{state} {}", reported.message(), reported.hint()?))

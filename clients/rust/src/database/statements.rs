@@ -65,15 +65,17 @@ pub(crate) fn if_not_installed(options: &Options, error: sqlx::Error) -> Error {
     Mistake::if_not_installed(error, &message)
 }
 
-/// `Duration::MAX` means no limit, but does not fit in an interval.
+/// Formats a duration as an interval of at most a century. `Duration::MAX` means no limit, but does not fit in an
+/// interval.
 pub(crate) fn interval(duration: Duration) -> String {
     const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
     format!("{} microseconds", duration.min(CENTURY).as_micros())
 }
 
-/// Returns `None` if the key is now reserved, and otherwise the row of the stored outcome.
+/// Reserves the key and returns `None`, or returns the row of the stored outcome.
 ///
-/// The fence can be lowered this early, because an unfinished reservation cannot commit.
+/// To save a round trip, the statement also evaluates [`transaction::lower_fence`]. That is safe this early, because it
+/// takes effect only at commit, and an unfinished reservation cannot commit.
 pub(crate) async fn reserve(within: &mut Transaction<'_>, key: &Key, request: &str) -> Result<Option<PgRow>, Error> {
     let columns = format!("{OUTCOME}, {} AS fence", transaction::lower_fence("$6"));
     let statement = call(key, &columns, "reserve_request", "$4::jsonb, $5::interval")
@@ -112,7 +114,8 @@ pub(crate) async fn complete<T: Serialize>(
     })
 }
 
-/// Returns true for the first delivery.
+/// Records a message, and evaluates [`transaction::lower_fence`] in the same statement. Returns true for the first
+/// delivery.
 pub(crate) async fn accept(within: &mut Transaction<'_>, message: &Message, content: &str) -> Result<bool, Error> {
     let columns = format!("*, {} AS fence", transaction::lower_fence("$5"));
     let statement = select(&message.options, &columns, "accept_message", "$1, $2, $3::jsonb, $4::interval")
@@ -168,8 +171,8 @@ pub(crate) fn finish(key: &Key, columns: &str, completion: &Completion<String>, 
     statement.bind(&completion.response).bind(i32::from(completion.http_status))
 }
 
-/// A transaction that has written WAL waits at COMMIT until all earlier commits are durable. A standby cannot
-/// write, and does not need to.
+/// With `durable_replays`, writes an empty WAL message. A transaction that has written WAL waits at COMMIT until all
+/// earlier commits are durable. A standby cannot write, and does not need to.
 pub(crate) async fn prepare_replay(connection: &mut PgConnection, options: &Options) -> Result<(), Error> {
     if options.durable_replays {
         let emit = "SELECT pg_catalog.pg_logical_emit_message(true, 'idempotency', '') \

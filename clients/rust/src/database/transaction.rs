@@ -55,15 +55,16 @@ pub(crate) fn require_none(function: &str, reason: &str) -> Result<(), Error> {
 
 type AnyConnection<'a> = Box<dyn DerefMut<Target = PgConnection> + Send + 'a>;
 
-/// Hides the connection's type. If a future held it, the compiler could not prove that the future is `Send`.
+/// Acquires a connection and erases its type. With that type, the compiler could not prove that a future is `Send`.
 pub(crate) fn acquire<'a, 'c: 'a>(
     database: impl Acquire<'c, Database = Postgres> + 'a,
 ) -> BoxFuture<'a, sqlx::Result<AnyConnection<'a>>> {
     database.acquire().map(|result| result.map(|connection| Box::new(connection) as AnyConnection<'a>)).boxed()
 }
 
-/// Returns an expression that lowers the fence of the transaction `id`, with effect from the next commit. It is
-/// null if there is no fence. It resets the default, because `off` would override an operator's later change.
+/// Returns an SQL expression that removes the session's read-only default (the fence) of the transaction `id`, with
+/// effect from the next commit. It is null if there is no fence. It resets the default, because `off` would override an
+/// operator's later change.
 pub(crate) fn lower_fence(id: &str) -> String {
     format!(
         "CASE WHEN pg_catalog.current_setting('pg_idempotency.fence', true) = {id} \
@@ -83,11 +84,14 @@ pub(crate) struct Transaction<'a> {
     /// The number of sqlx transactions and savepoints around this one.
     outer: usize,
     open: bool,
+    /// True if sqlx has ended the transaction, and `connection` has begun a substitute that must not commit.
     lost: bool,
 }
 
 impl<'a> Transaction<'a> {
-    /// `begin` is the statement that starts a transaction.
+    /// Starts a transaction with the statement `begin`, or a savepoint if sqlx already has a transaction.
+    ///
+    /// A new transaction first commits the fence, a read-only default for the session, so that no rollback undoes it.
     pub async fn begin(connection: AnyConnection<'a>, begin: &str) -> Result<Self, Error> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let (id, outer) =
@@ -110,7 +114,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// If sqlx has ended the transaction, begins another that never commits. Unlike the fence, this works with a pooler.
+    /// Returns the connection for the next statement. If sqlx has ended the transaction, begins another that never
+    /// commits. Unlike the fence, this works with a pooler.
     pub fn connection(&mut self) -> &mut PgConnection {
         // A try fails only by consuming the error of an earlier statement.
         for _ in 0..16 {
@@ -196,7 +201,7 @@ impl<'a> Transaction<'a> {
         result
     }
 
-    /// Waits for the rollback, so that an immediate retry finds the key free, unless a statement is still running.
+    /// Rolls back. Waits for that, so that an immediate retry finds the key free, unless a statement is still running.
     pub async fn roll_back(mut self) {
         if self.outer > 0 && Manager::get_transaction_depth(&self.connection) <= self.outer {
             // sqlx has left the savepoint, which still exists. If this fails, it aborts the caller's transaction.
@@ -214,7 +219,8 @@ impl<'a> Transaction<'a> {
         while let Err(sqlx::Error::Database(_)) = self.connection.flush().await {}
     }
 
-    /// The statements run before any others on the connection, also if it returns to a pool.
+    /// Queues the rollback and the removal of the read-only default, without waiting, so that `drop` can call it. The
+    /// statements run before any others on the connection, also if it returns to a pool.
     fn queue_rollback(&mut self) {
         if !mem::take(&mut self.open) {
             return;
@@ -236,6 +242,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
+    /// Returns the statement that evaluates [`lower_fence`] for this transaction.
     fn lowering(&self) -> String {
         format!("SELECT {}", lower_fence(&format!("'{}'", self.id)))
     }

@@ -29,6 +29,7 @@ pub(crate) fn codings(headers: &HeaderMap) -> Vec<String> {
     list(headers, &CONTENT_ENCODING).filter(|coding| coding != "identity").collect()
 }
 
+/// Returns the stored body, decoded and without its Content-Encoding if the request does not accept that.
 pub(crate) async fn make_acceptable(
     request: &HeaderMap,
     response: &mut HeaderMap,
@@ -55,7 +56,8 @@ pub(crate) async fn decode_all(codings: &[String], mut body: Vec<u8>, limit: usi
     Some(body)
 }
 
-/// A request without `Accept-Encoding` accepts no coding, because such clients rarely decode one.
+/// Returns true if the coding, or else `*`, has a weight above zero. A request without `Accept-Encoding` accepts no
+/// coding, because such clients rarely decode one.
 fn accepts(request: &HeaderMap, coding: &str) -> bool {
     let weight_of = |wanted: &str| {
         list(request, &ACCEPT_ENCODING).find_map(|item| {

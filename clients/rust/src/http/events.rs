@@ -72,7 +72,7 @@ impl RequestOutcome {
         }
     }
 
-    /// For a request whose key was not reserved: its replay, or the error that prevented both.
+    /// Returns the outcome of a request that did not get its key, from its replay or its error.
     pub(crate) fn of_retry(result: Result<&Response, &Error>) -> Self {
         match result {
             Ok(replay) if replay.extensions().get::<Marker>().is_some() => Self::Gone,

@@ -22,7 +22,8 @@ pub(crate) const IGNORED_KEY: &str = "an idempotency key was ignored, because th
     Scope::UNPROTECTED; unless the client is a guest, a retry can repeat its effect, so authenticate before the Tx \
     extractor runs, or in attempt mode before the layer";
 
-/// Reads the body only if the request has a valid scope and key. `upload` is the body as the layer received it.
+/// Returns the request's key and fingerprint, or the response that rejects it. Reads the body only if the request has a
+/// valid scope and key. `upload` is the body as the layer received it.
 pub(crate) async fn identify(
     config: &Config,
     request: &Parts,
@@ -50,7 +51,7 @@ pub(crate) async fn identify(
     identity.await.inspect_err(|error: &Response| observer.set_by_status(error.status(), RequestOutcome::Rejected))
 }
 
-/// Returns `None` for an unprotected request.
+/// Calls the scope function and validates its result. Returns `None` for an unprotected request.
 pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
     let required = config.required || request.extensions.get::<KeyRequired>().is_some();
     match (config.scope)(request).validate()? {

@@ -28,7 +28,7 @@ impl Default for KeySource {
 }
 
 impl KeySource {
-    /// Functions are the same only in clones of one layer.
+    /// Returns true if both read the same key. Functions are the same only in clones of one layer.
     pub fn is_same(&self, other: &Self) -> bool {
         match (&self.function, &other.function) {
             (None, None) => self.header.eq_ignore_ascii_case(&other.header),
@@ -66,11 +66,12 @@ impl KeySource {
     }
 }
 
-/// In HTTP/2, `CONNECT` opens a WebSocket.
+/// Returns false for the methods whose keys are ignored. In HTTP/2, `CONNECT` opens a WebSocket.
 pub(crate) fn takes_key(method: &Method) -> bool {
     !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS | Method::CONNECT)
 }
 
+/// Parses a bare or quoted header value. The error completes the sentence "the header ...".
 fn unquote(value: &[u8]) -> Result<String, String> {
     if let Some(byte) = value.iter().find(|byte| !matches!(byte, b' '..=b'~')) {
         return Err(format!("contains the byte 0x{byte:02X}; use printable ASCII characters"));

@@ -41,6 +41,7 @@ impl IntoResponse for Error {
     }
 }
 
+/// Returns the problem+json body for an error. For a 5xx status, it hides the cause from the client.
 pub(crate) fn problem(error: &Error) -> String {
     let status = status_code(error.http_status());
     if status.is_server_error() {
@@ -70,6 +71,7 @@ fn body(status: StatusCode, error: &Error, detail: &str) -> String {
     problem.to_string()
 }
 
+/// Returns a suffix for the message of a mismatch, such as ": the path and body differ".
 fn differing_parts(error: &Error) -> Option<String> {
     let paths = error.differing_paths()?;
     let differs = |part: &&str| paths.iter().any(|path| path.strip_prefix('/') == Some(part));

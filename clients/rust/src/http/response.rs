@@ -78,7 +78,8 @@ impl<T: Serialize> IntoResponse for Outcome<T> {
     }
 }
 
-/// Chunks are copied, because a list of one-byte chunks would take many times the limit.
+/// Collects a response body of up to `limit` bytes. Chunks are copied, because a list of one-byte chunks would take
+/// many times the limit.
 pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes, Error> {
     let too_large =
         || Mistake::NOT_STORED.not_stored(&format!("the response body exceeds max_response_bytes ({limit})"));

@@ -19,7 +19,7 @@ const TOO_MANY_REQUESTS: u16 = 429;
 pub(crate) enum Final {
     Always,
     /// For a transaction: only if the response has `Commit`.
-    IfMarked,
+    IfCommit,
     /// For an attempt: not if an earlier run may have acted, unless the provider has responded.
     IfSettled,
     Never,
@@ -32,14 +32,15 @@ pub(crate) struct Effects {
     pub attempt: Final,
 }
 
+/// Returns when a response with this status is stored, for each mode.
 pub(crate) fn effects(status: StatusCode) -> Effects {
-    use Final::{Always, IfMarked, IfSettled, Never};
+    use Final::{Always, IfCommit, IfSettled, Never};
     let (transaction, without_mode, attempt) = match status.as_u16() {
         _ if is_success(status) => (Always, Always, Always),
         _ if is_fault(status) => (Never, Never, Never),
-        REQUEST_TIMEOUT => (IfMarked, IfMarked, Never),
-        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfMarked, IfMarked, IfSettled),
-        _ => (IfMarked, Always, IfSettled),
+        REQUEST_TIMEOUT => (IfCommit, IfCommit, Never),
+        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfCommit, IfCommit, IfSettled),
+        _ => (IfCommit, Always, IfSettled),
     };
     Effects { transaction, without_mode, attempt }
 }
@@ -48,12 +49,13 @@ pub(crate) fn is_success(status: StatusCode) -> bool {
     status < StatusCode::BAD_REQUEST
 }
 
-/// Unlike `is_server_error`, this includes the statuses above 599.
+/// Returns true from status 500 on. Unlike `is_server_error`, this includes the statuses above 599.
 pub(crate) fn is_fault(status: StatusCode) -> bool {
     status >= StatusCode::INTERNAL_SERVER_ERROR
 }
 
-/// Middleware reports a failed commit with an error, or by redirecting to an error page.
+/// Returns true if middleware has replaced the handler's status with a redirect or error of a higher class. Middleware
+/// reports a failed commit with an error, or by redirecting to an error page.
 pub(crate) fn is_worse(sent: StatusCode, returned: StatusCode) -> bool {
     sent >= StatusCode::MULTIPLE_CHOICES && sent.as_u16() / 100 > returned.as_u16() / 100
 }

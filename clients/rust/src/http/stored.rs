@@ -43,7 +43,8 @@ const NOT_STORED: [&str; 17] = [
 /// Next.js copies the request's headers to names with this prefix.
 const FORWARDED: &str = "x-middleware-request-";
 
-/// Also applies to replays, because a record may have been imported, or stored by a release that omitted less.
+/// Returns true for a header that is never stored. Also applies to replays, because a record may have been imported, or
+/// stored by a release that omitted less.
 fn is_omitted(name: &HeaderName) -> bool {
     NOT_STORED.contains(&name.as_str()) || name.as_str().starts_with(FORWARDED)
 }
@@ -61,6 +62,7 @@ pub(crate) struct StoredResponse {
     body: String,
 }
 
+/// Converts a response to its stored form, without credentials and hop-by-hop headers.
 pub(crate) fn completion(response: &response::Parts, body: &[u8]) -> Completion<StoredResponse> {
     let hop_by_hop: Vec<_> = encoding::list(&response.headers, &CONNECTION).collect();
     let is_stored = |name: &HeaderName| !is_omitted(name) && !hop_by_hop.iter().any(|listed| listed == name.as_str());
@@ -72,7 +74,8 @@ pub(crate) fn completion(response: &response::Parts, body: &[u8]) -> Completion<
         .http_status(response.status.as_u16())
 }
 
-/// Stored in place of a response. It is an ordinary stored response, so that every release replays it.
+/// Returns the 410 response that is stored in place of one that is not kept. It has the ordinary stored form, so that
+/// every release replays it.
 pub(crate) fn marker(status: u16) -> Completion<StoredResponse> {
     let message = format!("the request ended with status {status}, and its response was not stored");
     let body = BASE64_STANDARD.encode(problem(&Error::Gone(Detail::new(message))));
@@ -107,7 +110,8 @@ pub(crate) async fn check_status(
     }
 }
 
-/// `request` holds the headers of the retry, and `limit` applies to a body that must be decompressed for it.
+/// Builds the response from a stored row. `request` holds the headers of the retry, and `limit` applies to a body that
+/// must be decompressed for it.
 pub(crate) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Result<Response, Error> {
     let (mut headers, body) = row.try_get::<Option<&str>, _>("response")?.and_then(parse).ok_or_else(|| {
         Mistake::NOT_STORED.error(
@@ -124,7 +128,8 @@ pub(crate) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Res
     Ok(response)
 }
 
-/// Other JSON, as from an operator or from `attempt`, is sent as it is, unless it is a damaged response or a digest.
+/// Returns the headers and the body of a stored response. Other JSON, as from an operator or from `attempt`, is sent as
+/// it is, unless it is a damaged response or a digest.
 fn parse(json: &str) -> Option<(HeaderMap, Vec<u8>)> {
     let members: HashMap<String, IgnoredAny> = serde_json::from_str(json).unwrap_or_default();
     if ["version", "headers", "body"].into_iter().filter(|name| members.contains_key(*name)).count() >= 2 {
@@ -135,6 +140,7 @@ fn parse(json: &str) -> Option<(HeaderMap, Vec<u8>)> {
     (!is_digest).then(|| (headers, json.into()))
 }
 
+/// Decodes the stored form. Returns `None` if it is invalid or has another version.
 fn restore(stored: StoredResponse) -> Option<(HeaderMap, Vec<u8>)> {
     if stored.version != 1 {
         return None;

@@ -36,8 +36,9 @@ struct Shared {
     last: Option<Result<Frame<Bytes>, BoxError>>,
     ended: bool,
     failed: bool,
-    /// The source wakes only the task that polled it last, and middleware may read in another task.
-    displaced: Vec<Waker>,
+    /// The tasks that wait for the body. The source wakes only the task that polled it last, and middleware may read in
+    /// another task.
+    wakers: Vec<Waker>,
 }
 
 impl Upload {
@@ -100,14 +101,14 @@ impl Upload {
 }
 
 impl Shared {
-    /// Returns `None` at the end of the data.
+    /// Polls the client's body for data. At its end, returns `None`, and keeps any trailers or error in `last`.
     fn poll_source(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        self.displaced.retain(|waker| !waker.will_wake(context.waker()));
+        self.wakers.retain(|waker| !waker.will_wake(context.waker()));
         let Poll::Ready(frame) = Pin::new(&mut self.source).poll_frame(context) else {
-            self.displaced.push(context.waker().clone());
+            self.wakers.push(context.waker().clone());
             return Poll::Pending;
         };
-        self.displaced.drain(..).for_each(Waker::wake);
+        self.wakers.drain(..).for_each(Waker::wake);
         match frame.map(|frame| frame.map(Frame::into_data)) {
             Some(Ok(Ok(data))) => return Poll::Ready(Some(data)),
             Some(Ok(Err(trailers))) => self.last = Some(Ok(trailers)),
@@ -124,6 +125,8 @@ impl HttpBody for Upload {
     type Data = Bytes;
     type Error = BoxError;
 
+    /// Yields the buffered bytes that the application has not read, and then the rest of the source. While `recording`,
+    /// it keeps a copy for the fingerprint, up to the limit.
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let shared = &mut *self.lock();
         let data = if shared.delivered < shared.buffer.len() {

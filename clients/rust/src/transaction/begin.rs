@@ -15,8 +15,8 @@ use crate::http::{Config, IsolationLevel, Mode, Observer, RequestOutcome, Upload
 pub(super) const RETRIED: &str = "middleware inside IdempotencyLayer ran the handler again, which would commit the \
     writes of both runs; add that middleware outside the layer, or use Mode::Attempt with the pool";
 
-/// Only the layer's future and a `Tx` keep the state alive, so the transaction rolls back when both are dropped, even
-/// if the application keeps the request.
+/// The request extension through which extractors reach the layer's state. Only the layer's future and a `Tx` keep the
+/// state alive, so the transaction rolls back when both are dropped, even if the application keeps the request.
 #[derive(Clone)]
 pub(crate) struct Slot {
     pub config: Arc<Config>,
@@ -108,7 +108,8 @@ impl Slot {
         Ok(state)
     }
 
-    /// Also waits for the body of a request without a key, so that a slow upload holds no connection.
+    /// Identifies the request. Also waits for the body of a request without a key, so that a slow upload holds no
+    /// connection.
     async fn receive(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
         let identity = match (self.config.mode, self.role) {
@@ -119,6 +120,7 @@ impl Slot {
         Ok(identity)
     }
 
+    /// Begins the transaction, applies `scope_setting`, and reserves the key, if any. A used key gives its replay.
     async fn begin(&self, request: &Parts, identity: Identity) -> Result<State, Error> {
         let config = &*self.config;
         let scope = match &identity {

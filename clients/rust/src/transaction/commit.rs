@@ -40,6 +40,7 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
+    /// Adds a `Slot` to the request, in place of an outer layer's. No transaction begins until `Tx` is extracted.
     /// `upload` is `None` if the request's method takes no key.
     pub fn prepare(
         config: &Arc<Config>,
@@ -73,6 +74,7 @@ impl Exchange {
         response
     }
 
+    /// Commits if the response qualifies, and otherwise rolls back. Returns the response to send.
     async fn end_transaction(&self, response: Response) -> Result<Response, Error> {
         let result = self.try_commit(response).await;
         // If the application still holds `Tx`, the transaction rolls back when that is dropped.
@@ -88,9 +90,12 @@ impl Exchange {
         }
     }
 
-    /// Leaves the transaction in `self.state` if the response does not qualify for a commit.
+    /// Buffers and stores the response, and commits. Leaves the transaction in `self.state` if the response does not
+    /// qualify for a commit.
     async fn try_commit(&self, response: Response) -> Result<Response, Error> {
         let succeeded = status::is_success(response.status());
+        // These values apply if `Tx` is still held. A body of known size is taken not to hold it, so a spawned task
+        // does.
         let (mut buffer, mut detached) = (true, response.body().size_hint().exact().is_some());
         if let Ok(mut state) = self.state.try_lock() {
             match &mut *state {
@@ -128,28 +133,30 @@ impl Exchange {
             && self.store(open, &parts, &bytes).await?
             && let State::Open(open) = mem::take(&mut *state)
         {
-            let unmarked = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
+            let implicit = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
             commit(open, Arc::clone(&self.observer)).await?;
-            for message in [unmarked.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
+            for message in [implicit.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
                 self.config.warn(self.route.as_ref(), Mistake::HANDLER, message);
             }
         }
         Ok(Response::from_parts(parts, body))
     }
 
+    /// Returns true if the status, the options and any `Commit` or `Rollback` allow a commit.
     fn is_final(&self, response: &Response) -> bool {
-        let (status, marks) = (response.status(), response.extensions());
+        let (status, extensions) = (response.status(), response.extensions());
         let effects = status::effects(status);
         match if self.config.mode.is_some() { effects.transaction } else { effects.without_mode } {
-            _ if marks.get::<Rollback>().is_some() => false,
+            _ if extensions.get::<Rollback>().is_some() => false,
             _ if self.config.rollback_client_errors && status.is_client_error() => false,
             Final::Always => true,
-            Final::IfMarked => marks.get::<Commit>().is_some(),
+            Final::IfCommit => extensions.get::<Commit>().is_some(),
             Final::IfSettled | Final::Never => false,
         }
     }
 
-    /// Returns false if the transaction must roll back, although the response may still be sent.
+    /// Checks how the handler has used `Tx`, and stores the response. Returns false if the transaction must roll back,
+    /// although the response may still be sent.
     async fn store(&self, open: &mut Open, response: &response::Parts, body: &Bytes) -> Result<bool, Error> {
         let succeeded = status::is_success(response.status);
         if self.takes_key && self.config.mode != Some(Mode::Attempt) && self.config.is_failure(response, body).await {
@@ -176,6 +183,7 @@ impl Exchange {
         }
     }
 
+    /// Stores the response or its 410 marker. Without a key, only checks that the transaction is intact.
     async fn complete(&self, open: &mut Open, response: &response::Parts, body: &[u8]) -> Result<(), Error> {
         let Some(key) = &open.key else { return open.transaction.check().await };
         let completion = if self.config.store_body {
@@ -200,6 +208,7 @@ impl Exchange {
     }
 }
 
+/// Commits, and then runs the `after_commit` tasks in order.
 async fn commit(Open { transaction, after_commit, .. }: Open, observer: Arc<Observer>) -> Result<(), Error> {
     let commit = async move { transaction.commit().await.inspect(|()| observer.set(RequestOutcome::Executed)) };
     if after_commit.is_empty() {

@@ -43,6 +43,7 @@ pub(super) fn digest(form: &[u8]) -> Sha256 {
     pairs.digest()
 }
 
+/// Percent-encodes all but letters, digits and `_.~/-`. Both branches use an array of three, to have the same type.
 pub(super) fn escape(bytes: impl Iterator<Item = u8>) -> impl Iterator<Item = u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     bytes.flat_map(|byte| {

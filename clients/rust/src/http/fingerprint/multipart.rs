@@ -34,7 +34,8 @@ struct Part {
     value: String,
 }
 
-/// Stops after one part more than the limit.
+/// Returns each part with the hash of its content, and for a file also its media type and name. Stops after one part
+/// more than the limit.
 async fn parse(header: &str, body: Bytes) -> multer::Result<Vec<Part>> {
     let mut form = multer::Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), multer::parse_boundary(header)?);
     let mut parts = Vec::new();
