@@ -19,6 +19,7 @@ def idempotency_location() -> tuple[str, str]:
 def _reset_idempotency(
     django_db_setup: None, django_db_blocker: Any, idempotency_location: tuple[str, str]
 ) -> Callable[[], None]:
+    """Resets the keys once per session, installing the SQL edition if needed. Returns the function for later resets."""
     from django.db import connections
 
     def run() -> None:

@@ -38,6 +38,7 @@ def _name(coding: str) -> str:
 
 
 def _decode(coding: str, body: bytes, limit: int) -> bytes:
+    """Decompresses gzip or deflate. Raises ValueError for another coding, or a result above `limit` bytes."""
     limit = min(limit, 2**30)  # The decoders need an integer, and max_response_bytes can be infinite.
     if coding == "gzip":
         decoded, complete = gzip.GzipFile(fileobj=BytesIO(body)).read(limit + 1), True

@@ -28,6 +28,7 @@ def unless_exempt(
         )
 
     def select(subject: T) -> Adapter | None:
+        """Returns None if exempt. After an ambiguous result, returns an adapter that fails each keyed request."""
         result: object = exempt(subject)
         if result is True:
             return None

@@ -110,6 +110,7 @@ class Route:
         return Key(self.schema, name, self.operation, self._parse(sent), self.scope_setting)
 
     def _parse(self, sent: str | None) -> str:
+        """Validates the header's value or the result of `key_from`, and returns the key."""
         if not self.key_from:
             return parse_key(sent, self.key_header)
         if sent is None:

@@ -51,6 +51,7 @@ class SessionReservation(Reservation):
         self.owns_transaction = False
         """Whether this object sends COMMIT. Otherwise, the application commits an enclosing transaction."""
         self.is_stored = False
+        """The response has been written to the key's record, but may not have committed yet."""
         self.committing_thread: Thread | None = None
         """The thread of the application's latest commit that only released a savepoint."""
         self._has_only_reserved = False
@@ -59,6 +60,7 @@ class SessionReservation(Reservation):
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
         self._committed, self._token = Work(), object()
+        """The guard's counts at the session's latest commit, and this object's value of `_handling`."""
         self.held: Response | None = None
         """The response that waits for `conclude`."""
         self._unsaved: SessionTransaction | None = None

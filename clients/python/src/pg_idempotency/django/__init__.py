@@ -87,6 +87,7 @@ def idempotent(
     protect = _protector(route, scope, using)
 
     def decorate(view: View) -> View:
+        """Protects a view, or for dispatch() the method that it will call. Rejects a misplaced decorator."""
         is_dispatch = getattr(view, "__name__", "") == "dispatch"
         # For every request, method_decorator passes a partial of the bound method, perhaps inside other decorators.
         if is_dispatch and isinstance(bound := unwrap(view, stop=lambda each: isinstance(each, partial)), partial):

@@ -42,6 +42,7 @@ def _adapters(app: Any) -> list[Adapter]:
     dispatch = app.dispatch_request
 
     def dispatch_request(*args: Any) -> Any:
+        """Calls the view inside the adapters of its blueprints and of the application."""
         call = partial(dispatch, *args)
         if request.method not in SAFE_METHODS and not request.routing_exception:
             for target in [*map(app.blueprints.get, request.blueprints), app]:  # From the innermost.

@@ -87,6 +87,7 @@ def _buffer_chunked_body(limit: int) -> None:
 
 
 def _parts() -> Iterator[http.Part]:
+    """Yields the form's fields and files, and restores each file's position for the view."""
     for name, value in request.form.items(multi=True):
         yield http.Part(name, [value.encode()])
     for name, upload in request.files.items(multi=True):

@@ -136,6 +136,7 @@ def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool
 
     @contextmanager
     def statement(target: object, arguments: tuple[object, ...], options: dict[str, object]) -> Iterator[None]:
+        """Encloses one call of the method. Also rejects a task that has outlived its callback's rollback."""
         sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
         running = current_guard.get()
         if isinstance(running, Guard) and running.blocks_sql and id(running.driver_connection) == owner(target):

@@ -43,6 +43,7 @@ class DjangoGuard(Guard):
     def _observe(
         self, execute: Callable[..., object], sql: object, parameters: object, many: bool, context: Any
     ) -> Any:
+        """An execute wrapper that shows each statement and its result to the guard."""
         self.before(sql, parameters, self.transaction and self.transaction())
         try:
             result = execute(sql, parameters, many, context)

@@ -48,6 +48,7 @@ class SqlAlchemyGuard(Guard):
         """Is asked before the application's rollback or second connection is rejected. True permits it."""
 
     def attach(self, connection: Connection) -> None:
+        """Starts watching the connection that holds the key. Nested calls can attach several guards to it."""
         self.connection = connection
         self.watch(connection.connection.driver_connection, lambda sql: connection.exec_driver_sql(sql).first())
         _by_connection[connection] = (*_by_connection.get(connection, ()), self)
@@ -55,6 +56,7 @@ class SqlAlchemyGuard(Guard):
             _by_session.setdefault(self.session, self)
 
     def detach(self) -> None:
+        """Stops watching, and leaves any other guards of the connection in place."""
         # Without a reference cycle, the request's objects need no garbage collection.
         self.is_watching, self.yield_to_application = False, _never
         if self.connection and (guards := _by_connection.pop(self.connection, None)):

@@ -21,6 +21,7 @@ def send(connection: Any, call: Call, execute: Callable[..., Any]) -> Any:
     rows: list[Row | None] = []
 
     def send_bound(proceed: Callable[..., object], sql: str, values: Any, *arguments: object) -> object:
+        """The innermost execute wrapper. Sends the call in a pipeline if that is safe, and keeps its row in `rows`."""
         # A wrapper may have added statements, and Django must report a transaction that is marked for rollback.
         is_unchanged = (sql, values) == statement and not connection.needs_rollback
         if not is_unchanged or not pipeline.can_replace_cursor(connection.connection, values):

@@ -150,6 +150,7 @@ class Batch:
         return next(map(errors.error_from_result, failed), None)
 
     def _row(self) -> Row | None:
+        """Raises the first error among the results, or else returns the first row, converted to Python values."""
         from psycopg import adapt
 
         if error := self._error():

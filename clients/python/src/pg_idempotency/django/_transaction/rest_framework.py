@@ -70,6 +70,7 @@ def _override(exchange: Exchange, view: Any) -> None:
     handle_exception, finalize_response = view.handle_exception, view.finalize_response
 
     def handle(error: Exception) -> Any:
+        """Tells the exchange about the exception, and then calls the view's own handle_exception."""
         if exchange.replacement is not None:
             return exchange.replacement
         try:

@@ -116,6 +116,7 @@ class Protection(params.Depends):
             sent: Annotated[str | None, Depends(sent_key(route))],
             session: Annotated[object, Depends(session if route.attempt_pool is None else _nothing)],
         ) -> _Context:
+            """The endpoint's last dependency. Prepares the claim, and leaves any error for the wrapper to raise."""
             # Reading the body can need a thread, for which a handler that already occupies one must not wait.
             report = route.report(sent)
             try:

@@ -294,6 +294,7 @@ class HoldResponses:
         self.app = app
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Runs the application, and ends the request in one of the orders that the module's docstring lists."""
         loop = scheduling.watch_loop(scope)
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
