@@ -242,8 +242,8 @@ pub fn read_latest<'a>(
     }
 }
 
-/// Runs the plan, and copies its rows into `memory`. Fails if the plan refers to a table other than `run.table`, or
-/// returns other types than `run.result_types`.
+/// Runs the plan, and copies its rows into `memory`. Fails if the name of `run.table` no longer resolves to that table
+/// and owner, or if the result's types differ from `run.result_types`.
 fn execute_plan<'a>(
     memory: Memory<'a>,
     plan: impl FnOnce(&Connection) -> PreparedPlan,
