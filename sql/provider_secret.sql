@@ -53,6 +53,7 @@ COMMENT ON FUNCTION @extschema@.create_provider_secret() IS
 
 -- Computes HMAC-SHA256 of the parts as a version 8 UUID, like src/attempt/provider_key.rs. HMAC is written out because
 -- pgcrypto may not be installed.
+-- The bytes 0x36 and 0x5c are HMAC's inner and outer pads. The two set_byte() calls set the UUID's version and variant.
 CREATE FUNCTION @extschema@.idempotency_derive_provider_key(secret uuid, parts text[]) RETURNS text
 LANGUAGE plpgsql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp

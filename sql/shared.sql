@@ -109,6 +109,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_execute(text[]) IS
     'Internal: runs commands that grant and revoke privileges or take a lock, as the current user';
 
+-- Each element of columns is a name with an optional cast. The regular expression removes the casts, to get the
+-- aliases.
 CREATE FUNCTION @extschema@.idempotency_require_columns(
     query text,
     query_path text,

@@ -28,6 +28,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_next_statement(text, text, text, text) IS
     'Internal: statement that idempotency_attention and explain_request() suggest';
 
+-- A lease_until of -infinity marks a released attempt. "Unsettled" means that a run may have called the provider and
+-- its outcome is unknown. The column owner describes the current run's worker. It ignores a history entry with an empty
+-- role, which was added after the run had begun.
 CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
     SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point, a.released, a.unsettled_from,
            (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
@@ -127,6 +130,7 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
            ) AS situation,
            -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
            -- For a first run without a history, it stays a placeholder for the token, which access read may not see.
+           -- The first pattern matches no statement, and the second matches the statement's last string literal.
            regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
                           CASE WHEN r.entry_id IS NULL AND r.attempt = 1 AND NOT r.released THEN '^$'
                                ELSE '''[^'']*''[)];$' END,

@@ -112,6 +112,7 @@ BEGIN ATOMIC
      WHERE s.key = ANY (ARRAY(SELECT a.attname::text FROM pg_attribute AS a
                                WHERE a.attrelid = '@extschema@.operation_contract'::regclass
                                  AND a.atttypid = 'interval'::regtype))
+       -- A number other than zero, without a unit.
        AND s.value ~ '^[[:space:]@+]*[0-9.]+[[:space:]]*$' AND s.value ~ '[1-9]';
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_intervals(jsonb) IS

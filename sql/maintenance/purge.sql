@@ -69,6 +69,7 @@ BEGIN ATOMIC
          WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
          -- Bounds the duration of the statement, so that a backlog cannot make every purge time out. A row takes about
          -- 10 microseconds. Later rounds merge the rest.
+         -- At 20000 rows per second of statement_timeout, the statement uses about a fifth of that timeout.
          LIMIT LEAST(1000000, 20000 * NULLIF(date_part('epoch', current_setting('statement_timeout')::interval), 0))
     ), locked AS MATERIALIZED (
         -- Rows that another purge has locked are skipped, and stay in force until it commits.
@@ -175,6 +176,7 @@ BEGIN ATOMIC
                                b.block, b.block + 128, s.schema)) AS o
                       JOIN contract AS c ON c.operation = o.operation
                      WHERE o.state <> ALL (ARRAY['pending', 'unknown']))) AS due_at
+          -- A summary covers a range of 128 blocks that starts at a multiple of 128.
           FROM source AS s, generate_series(start_block / 128 * 128, end_block - 128, 128) AS b (block)
     )
     INSERT INTO @extschema@.idempotency_purge_summary (relation, first_block, valid_during, fingerprint)

@@ -77,6 +77,7 @@ LANGUAGE sql VOLATILE PARALLEL SAFE
 BEGIN ATOMIC
     -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. A
     -- retention that is negative or exceeds the range of timestamptz counts as infinite.
+    -- That range begins in 4713 BC, a little more than 2e11 seconds ago.
     SELECT CASE WHEN retention IS NULL OR more IS NULL THEN NULL
                 WHEN date_part('epoch', retention) <= 0 OR date_part('epoch', more) < 0
                   OR date_part('epoch', retention) + date_part('epoch', more) >= 2e11 THEN '-infinity'

@@ -359,6 +359,7 @@ BEGIN ATOMIC
              CROSS JOIN LATERAL (
                        SELECT string_agg(e.name[1], ', ' ORDER BY e.n) FILTER (WHERE NOT is_temp AND e.name[1] <> '""'),
                               min(e.n) FILTER (WHERE is_temp) = max(e.n)
+                         -- The quoted or unquoted schema names after the prefix search_path=.
                          FROM regexp_matches(substr(setting, 13), '(?:"[^"]*")+|[^,[:space:]]+', 'g')
                                   WITH ORDINALITY AS e (name, n),
                               LATERAL (SELECT lower(e.name[1]) = 'pg_temp' OR e.name[1] = '"pg_temp"') AS t (is_temp)

@@ -24,6 +24,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_sees_account(int8) IS
 
 CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
     SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+           -- A retention above 9.2e12 seconds, about 290,000 years, could exceed the range of timestamptz.
            CASE WHEN k.state = ANY (ARRAY['completed', 'refused'])
                      AND date_part('epoch', c.retention) > 0 AND date_part('epoch', c.retention) < 9.2e12::float8
                 THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention))
@@ -101,6 +102,9 @@ COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
 -- Reads a repeatable sample of at most 8 MiB per table, so that the cost does not grow with the tables. The planner
 -- would assume a tenth of each table and thousands of operations, and JIT compilation would then take longer than the
 -- query. The LIMIT clauses, which no sample reaches, and the array of groups keep its cost estimate low.
+--
+-- TABLESAMPLE takes a percentage, so 838860800 is 100 times 8 MiB. A row's size is only a weight, by which the size of
+-- its table is divided among the operations.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
         (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,

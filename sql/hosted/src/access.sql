@@ -41,6 +41,7 @@ RETURN @extschema@.idempotency_is_wholesale(grantee)
                         WHERE p.oid = ANY (ARRAY[to_regproc('idempotency_access_' || level),
                                                  to_regproc('idempotency_attempt_for_' || level)])
                           AND a.grantee = $1
+                        -- The grantee holds both the marker and the witness of one level.
                         GROUP BY level HAVING count(DISTINCT p.oid) = 2);
 
 -- Above READ COMMITTED, pg_proc can still show a revoked grant. has_function_privilege() reads the current catalog,
@@ -114,6 +115,7 @@ BEGIN
     RETURN false;
 END $$;
 
+-- The slow path of idempotency_check_caller(). Returns true, or raises 42501.
 CREATE FUNCTION @extschema@.idempotency_require_grant(routine oid, levels text[]) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$
 DECLARE

@@ -1,4 +1,6 @@
 -- Debits and credits of accounts.
+--
+-- fast_paths.sql explains the assignments to "unused".
 
 -- Raises the foreign key violation that an insert into table_name would raise for a missing account.
 CREATE FUNCTION @extschema@.idempotency_no_account(table_name text, account_id int8) RETURNS void
@@ -42,6 +44,8 @@ BEGIN
          WHERE r.account_id = account_id AND r.operation = 'debit:v1' AND r.request_key = request_key;
         replayed := FOUND;
         IF replayed THEN
+            -- A JSON null as the request marks an abandoned key or a tombstone. As only the response, it marks an
+            -- unfinished debit. See idempotency_debit_state().
             IF stored = request AND response <> 'null' THEN
                 RETURN;
             ELSIF stored = 'null' THEN
@@ -139,6 +143,8 @@ BEGIN
         SELECT r.account_id, r.amount, r.message INTO stored FROM processed_message AS r
          WHERE r.subscriber = subscriber AND r.message_id = message_id;
         IF FOUND THEN
+            -- An amount of 0 marks a tombstone. A record without an amount, such as an erased one, is compared only by
+            -- its account.
             IF stored.amount = 0 THEN
                 PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'gone');
             ELSIF stored.account_id <> account_id THEN

@@ -142,7 +142,7 @@ RETURN octet_length(request_key) <= COALESCE(max_key_bytes, @default_key_bytes@)
    AND current_setting('idempotency.unknown_operations', true) IS NULL;
 
 -- Applies the checks that only a new key must pass. A retry skips them, because the contract may have become stricter
--- since the first call.
+-- since the first call. Also selects lz4, through idempotency_check_body().
 CREATE FUNCTION @extschema@.idempotency_check_first_call(
     operation text, request_key text, request jsonb, contract @extschema@.operation_contract
 ) RETURNS void

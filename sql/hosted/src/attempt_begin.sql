@@ -1,4 +1,7 @@
 -- Beginning, taking over, finding and abandoning attempts.
+--
+-- attempt_store.sql defines "owner", "unsettled" and the special values of a record. fast_paths.sql explains the
+-- assignments to "unused".
 
 -- For a released attempt, returns the time since which its outcome has been unknown, or NULL if no worker can have
 -- called the provider. The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all
@@ -6,8 +9,9 @@
 CREATE FUNCTION @extschema@.idempotency_unsettled_from(r @extschema@.idempotency_record) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- The attempt number also counts the runs, so that a truncated history cannot make the attempt look safely
-    -- released.
+    -- The outcome is unknown if there are fewer releases than runs after the last verdict retry, whose attempt number
+    -- is h.reconciled. The record's attempt number also counts the runs, so that a truncated history cannot make the
+    -- attempt look safely released.
     RETURN (SELECT COALESCE(max(h.happened_at), r.created_at)
               FROM (SELECT h.*, COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry'
                                                                   AND h.attempt <= r.attempt) OVER (), 0) AS reconciled
@@ -32,6 +36,7 @@ BEGIN
         -- The record was modified outside these functions.
         RETURN false;
     END IF;
+    -- The provider may have acted. repeatable_for counts from the time at which the current provider key was issued.
     RETURN contract.repeatable IS TRUE
        AND (contract.repeatable_for IS NULL OR @extschema@.idempotency_before(contract.repeatable_for) < (
         SELECT COALESCE(max(h.happened_at), r.created_at)
@@ -60,6 +65,7 @@ BEGIN
         PERFORM idempotency_require_unused(r.scope, r.operation, r.request_key, token) WHERE token IS NOT NULL;
         r.provider_key := COALESCE(r.provider_key,
                                    idempotency_provider_key(bound, r.scope, r.operation, r.request_key));
+        -- The number stops at the largest int4 instead of overflowing.
         r.attempt := LEAST(COALESCE(r.attempt, 0), 2147483646) + 1;
         r.token := COALESCE(token, gen_random_uuid());
         r.lease_until := idempotency_lease_end(lease, contract.lease);
@@ -84,6 +90,7 @@ DECLARE
     r @extschema@.idempotency_record;
     wait_ms integer;
     would_change boolean;
+    -- NULL after the wait for the lock has timed out.
     is_locked boolean := false;
     has_waited boolean;
     provider_key pg_catalog.text;
@@ -118,7 +125,9 @@ BEGIN
             IF token IS NOT NULL THEN
                 unused := idempotency_require_unused(scope, operation, request_key, token);
             END IF;
-            -- Each call copies the setting, so a transaction that begins hundreds of attempts uses the history.
+            -- Without reconciliation, the run is noted in a setting instead of the history. Each call copies that
+            -- setting, so once it has reached 32 kB, which takes hundreds of attempts in one transaction, the history
+            -- is used.
             IF NOT contract.reconcile AND octet_length(idempotency_local('acquired')) < 32768 THEN
                 unused := idempotency_note_acquired(idempotency_run(scope, operation, request_key, new_token));
             ELSE
@@ -139,7 +148,8 @@ BEGIN
                        NULL, NULL, new_token, 1, lease_until, NULL, NULL, NULL, provider_key,
                        request)::idempotency_attempt;
         ELSIF r.state IN ('completed', 'refused') AND r.comparison IS NULL AND r.request = request THEN
-            RETURN idempotency_attempt_result(r, r.state, true, contract.retention, false);
+            RETURN idempotency_attempt_result(r, r.state, replayed => true, retention => contract.retention,
+                                              is_owner => false);
         ELSIF r.attempt IS NULL AND idempotency_is_held(scope, operation, request_key) THEN
             PERFORM idempotency_error('own_effect');
         END IF;
@@ -153,12 +163,13 @@ BEGIN
                 WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.xmax <> 0)) THEN
             is_locked := idempotency_lock_attempt(current_setting('lock_timeout'), wait_ms, r, would_change);
             has_waited := true;
+            -- Read the record again, because it may have changed during the wait.
             CONTINUE WHEN is_locked IS NOT NULL;
         END IF;
         PERFORM idempotency_check_retry(r, request);
         IF (would_change AND is_locked) IS NOT TRUE THEN
             RETURN idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'in_progress' ELSE r.state END,
-                                              false, NULL, false);
+                                              replayed => false, retention => NULL, is_owner => false);
         ELSIF r.token = token THEN
             -- The current worker is retrying a call whose result it did not receive.
             r.provider_key := COALESCE(r.provider_key,
@@ -169,7 +180,8 @@ BEGIN
             r := idempotency_take_over(r, contract, lease, token, wait_ms);
         END IF;
         RETURN CASE r.state WHEN 'pending' THEN idempotency_owner_result(r, 'acquired')
-                            ELSE idempotency_attempt_result(r, r.state, false, NULL, false) END;
+                            ELSE idempotency_attempt_result(r, r.state, replayed => false, retention => NULL,
+                                                            is_owner => false) END;
     END LOOP;
     PERFORM idempotency_error('serialization');
 END $$;
@@ -202,6 +214,7 @@ BEGIN
     FOR r IN SELECT * FROM idempotency_record AS i
               WHERE i.state = 'pending' AND i.lease_until <= started_at
                 AND (operation IS NULL OR i.operation = operation)
+              -- Expired leases come before released attempts.
               ORDER BY i.lease_until = '-infinity', i.lease_until, i.attempt LIMIT max_rows FOR UPDATE SKIP LOCKED
     LOOP
         IF r.comparison IS NOT NULL THEN
@@ -210,7 +223,7 @@ BEGIN
         SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = r.operation;
         r := idempotency_take_over(r, contract, lease, NULL, idempotency_bound(NULL, contract.wait_timeout));
         RETURN NEXT idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END,
-                                               false, NULL, r.state = 'pending');
+                                               replayed => false, retention => NULL, is_owner => r.state = 'pending');
     END LOOP;
 END $$;
 
@@ -233,7 +246,7 @@ BEGIN
      WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
     IF FOUND THEN
         outcome := idempotency_outcome_of(r, NULL);
-        result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, true);
+        result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, is_owner => true);
         result.request := CASE WHEN access IN ('support', 'operate') THEN r.request END;
         result.token := CASE WHEN access IN ('use', 'operate') THEN r.token END;
         IF access = 'read' THEN

@@ -1,4 +1,7 @@
 -- The functions for an attempt's worker, and reconcile_attempt() for an operator.
+--
+-- attempt_store.sql defines "owner", "unsettled" and the special values of a record. fast_paths.sql explains the
+-- assignments to "unused".
 
 -- Checks the arguments that all functions for an attempt's worker share, and returns the operation's contract.
 CREATE FUNCTION @extschema@.idempotency_owner_contract(
@@ -45,13 +48,14 @@ BEGIN
         PERFORM idempotency_store_attempt(r);
         RETURN idempotency_owner_result(r, 'acquired');
     ELSIF r.token = token THEN
-        RETURN idempotency_owner_result(r, r.state, r.state <> 'unknown', contract.retention);
+        RETURN idempotency_owner_result(r, r.state, replayed => r.state <> 'unknown', retention => contract.retention);
     ELSIF r.state IS NOT NULL THEN
         RETURN idempotency_attempt_result(r, idempotency_reported_state(r.state, r.lease_until),
-                                          r.state NOT IN ('pending', 'unknown'), contract.retention, false);
+                                          replayed => r.state NOT IN ('pending', 'unknown'),
+                                          retention => contract.retention, is_owner => false);
     END IF;
     SELECT scope, operation, request_key INTO r.scope, r.operation, r.request_key;
-    RETURN idempotency_attempt_result(r, 'gone', false, NULL, false);
+    RETURN idempotency_attempt_result(r, 'gone', replayed => false, retention => NULL, is_owner => false);
 END $$;
 
 CREATE FUNCTION @extschema@.checkpoint_attempt(
@@ -89,6 +93,7 @@ CREATE FUNCTION @extschema@.idempotency_end_attempt(
 ) RETURNS @extschema@.idempotency_record
 LANGUAGE plpgsql AS $$
 DECLARE
+    -- A verdict always gets a history entry. The event is NULL if a worker's result needs none.
     event text := CASE WHEN note IS NOT NULL AND state <> 'abandoned' THEN 'reconciled_' || state
                        WHEN note IS NOT NULL OR idempotency_records_finish(contract.reconcile, r.attempt, r.state)
                        THEN state END;
@@ -141,7 +146,7 @@ BEGIN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
     END IF;
     RETURN idempotency_owner_result(idempotency_end_attempt(r, contract, state, response, http_status), state,
-                                    r.state = state, contract.retention);
+                                    replayed => r.state = state, retention => contract.retention);
 END $$;
 
 CREATE FUNCTION @extschema@.refuse_attempt(
@@ -228,6 +233,7 @@ BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'retried', note);
 END $$;
 
+-- Applies an operator's verdict: retry releases the attempt for another run, and the other verdicts finish it.
 CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text, operation text, request_key text, verdict text, note text, response jsonb DEFAULT NULL,
     http_status int4 DEFAULT NULL, expected_token uuid DEFAULT NULL, new_provider_key bool DEFAULT false
@@ -239,10 +245,13 @@ DECLARE
     r @extschema@.idempotency_record;
     wait_ms integer;
     state pg_catalog.text;
-    is_settled boolean;
-    is_reconciled boolean;
+    is_safely_released boolean;
+    has_retry_verdict boolean;
+    is_current_entry boolean;
     expected_event pg_catalog.text;
     last_token pg_catalog.uuid;
+    run_token pg_catalog.uuid;
+    old_token pg_catalog.uuid;
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     PERFORM idempotency_check_identity(scope, operation, request_key, contract),
@@ -263,44 +272,57 @@ BEGIN
     wait_ms := idempotency_bound(NULL, contract.wait_timeout);
     r := idempotency_locked_attempt(wait_ms, scope, operation, request_key, NULL);
     state := idempotency_reported_state(r.state, r.lease_until);
-    is_settled := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
+    -- Safely released: no run can have called the provider, except those that a verdict retry has already covered.
+    is_safely_released := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
     SELECT (array_agg(h.token ORDER BY h.happened_at DESC) FILTER (WHERE h.event IN ('begun', 'taken_over')))[1],
+           -- The number 0 stands for a record without a numbered run; see attempt_store.sql.
            bool_or(h.event = 'reconciled_retry' AND h.attempt = r.attempt AND h.attempt > 0),
            min(h.event) FILTER (WHERE h.entry_id = expected_token AND h.attempt = r.attempt)
-      INTO last_token, is_reconciled, expected_event FROM idempotency_history(scope, operation, request_key) AS h;
+      INTO last_token, has_retry_verdict, expected_event FROM idempotency_history(scope, operation, request_key) AS h;
     IF r.state IS NULL THEN
         PERFORM idempotency_error('no_attempt');
-    -- A history entry of the attempt can take the place of its token. After the verdict retry, it must be that verdict.
-    ELSIF expected_token IS NOT NULL AND expected_token IS DISTINCT FROM
-              COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NOT NULL THEN last_token END)
-          AND (expected_event = 'reconciled_retry' OR expected_event IS NOT NULL AND NOT is_reconciled) IS NOT TRUE THEN
-        PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
-    ELSIF state = 'in_progress' THEN
-        PERFORM idempotency_error('lease_running');
-    -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
-    ELSIF is_settled AND is_reconciled AND (verdict = 'retry' OR expected_token IS NULL) THEN
-        PERFORM idempotency_error('has_verdict');
-    ELSIF is_settled AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
-        PERFORM idempotency_error('was_released');
-    ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
-          AND NOT (is_settled AND r.recovery_point IS NULL) THEN
-        PERFORM idempotency_error('may_have_acted');
-    ELSIF verdict <> 'retry' OR r.state NOT IN ('pending', 'unknown') THEN
-        http_status := CASE WHEN verdict <> 'abandoned' THEN http_status END;
-        RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),
-                                          verdict, r.state = verdict, contract.retention, true);
+    ELSIF expected_token IS NOT NULL THEN
+        -- A release clears the record's token, but that token identifies the run while the outcome is unknown.
+        run_token := COALESCE(r.token, CASE WHEN idempotency_unsettled_from(r) IS NOT NULL THEN last_token END);
+        -- The ID of one of the run's history entries can take the place of its token. After the verdict retry, only
+        -- that verdict's entry counts, because an operator who names another one may not have seen it.
+        is_current_entry := expected_event IS NOT NULL
+            AND (expected_event = 'reconciled_retry' OR NOT has_retry_verdict);
+        IF expected_token IS DISTINCT FROM run_token AND NOT is_current_entry THEN
+            PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
+        END IF;
     END IF;
 
+    IF state = 'in_progress' THEN
+        PERFORM idempotency_error('lease_running');
+    -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
+    ELSIF is_safely_released AND has_retry_verdict AND (verdict = 'retry' OR expected_token IS NULL) THEN
+        PERFORM idempotency_error('has_verdict');
+    ELSIF is_safely_released AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
+        PERFORM idempotency_error('was_released');
+    ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
+          AND NOT (is_safely_released AND r.recovery_point IS NULL) THEN
+        PERFORM idempotency_error('may_have_acted');
+    ELSIF verdict <> 'retry' THEN
+        http_status := CASE WHEN verdict <> 'abandoned' THEN http_status END;
+        RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),
+                                          verdict, replayed => r.state = verdict, retention => contract.retention,
+                                          is_owner => true);
+    ELSIF r.state NOT IN ('pending', 'unknown') THEN
+        PERFORM idempotency_key_error(scope, operation, request_key, 'ended_differently');
+    END IF;
+
+    -- The verdict is retry, so release the attempt.
     IF new_provider_key OR r.provider_key IS NULL THEN
         r.provider_key := idempotency_provider_key(wait_ms, scope, operation, request_key, r.provider_key);
     END IF;
-    last_token := r.token;
+    old_token := r.token;
     r.state := 'pending';
     r.token := NULL;
     r.lease_until := '-infinity';
-    PERFORM idempotency_store_attempt(r, 'reconciled_retry', note, last_token);
+    PERFORM idempotency_store_attempt(r, 'reconciled_retry', note, old_token);
     IF new_provider_key THEN
         PERFORM idempotency_add_history(scope, operation, request_key, r.attempt, 'provider_key_replaced', NULL);
     END IF;
-    RETURN idempotency_attempt_result(r, 'released', false, NULL, true);
+    RETURN idempotency_attempt_result(r, 'released', replayed => false, retention => NULL, is_owner => true);
 END $$;

@@ -1,4 +1,6 @@
 -- Runs that end without a response, and what later runs and recovery jobs need to know about them.
+--
+-- attempt_store.sql defines "owner", "unsettled" and the special values of a record.
 
 CREATE FUNCTION @extschema@.fail_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL, http_status int4 DEFAULT NULL,
@@ -10,6 +12,7 @@ DECLARE
     r @extschema@.idempotency_record;
 BEGIN
     PERFORM idempotency_check_note(note);
+    -- A status that is not transient is a result for the caller to store, so change nothing and return NULL.
     IF http_status IS NOT NULL AND (http_status = ANY (contract.transient_statuses)) IS NOT TRUE THEN
         PERFORM idempotency_check_status(http_status);
         RETURN;
@@ -22,6 +25,7 @@ BEGIN
     ELSIF r.state = 'pending' AND contract.repeatable THEN
         state := (idempotency_release_attempt(scope, operation, request_key, token, 'retried', note)).state;
     ELSE
+        -- The second call only makes current_request() return this attempt.
         PERFORM idempotency_mark_unknown(r, note), idempotency_owner_result(r, 'unknown');
         state := 'unknown';
     END IF;
@@ -39,6 +43,7 @@ BEGIN
     SELECT * INTO r FROM idempotency_record AS i
      WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
     r.state := idempotency_checked_state(r.state);
+    -- Consider only the runs before the caller's. The stored record is not changed.
     r.attempt := r.attempt - 1;
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;

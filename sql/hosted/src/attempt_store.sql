@@ -1,4 +1,13 @@
 -- Reading and changing the records of attempts. A record is changed only while its row is locked.
+--
+-- In the released names of the attempt functions, "owner" is the worker that holds the current token, not the role that
+-- owns the tables. An attempt is "unsettled" if a run may have called the provider and its outcome is unknown.
+--
+-- The column attempt numbers the runs from 1, and is NULL for a reservation or an effect. If a record without a number
+-- is changed as an attempt, as after a manual INSERT, it gets 0, which results report as NULL. A lease_until of
+-- -infinity marks a released attempt.
+--
+-- fast_paths.sql explains the assignments to "unused".
 
 CREATE FUNCTION @extschema@.idempotency_add_history(
     scope text, operation text, request_key text, attempt int4, event text, token uuid, note text DEFAULT NULL
@@ -23,8 +32,11 @@ CREATE FUNCTION @extschema@.idempotency_records_finish(reconcile bool, attempt i
 LANGUAGE sql IMMUTABLE
 RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
 
--- Writes a changed record, and adds event to its history unless that is NULL. If the change clears the record's token,
--- the history entry gets old_token. An event or an outcome makes the transaction commit synchronously.
+-- Writes a changed record, and adds event to its history unless that is NULL. If the first run omitted its entry begun,
+-- that entry may be added first. If the change clears the record's token, the event's entry gets old_token.
+--
+-- An event, or any state other than pending, makes the transaction commit synchronously. The result has no meaning, and
+-- only lets the caller use an assignment.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
     r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
 ) RETURNS text
@@ -32,9 +44,11 @@ LANGUAGE plpgsql AS $$
 DECLARE
     unused text;
 BEGIN
-    -- Old tokens are checked against the entry begun, which a first run may have omitted. The contract may have changed
-    -- since, so only the history can tell. The role that began the run is not known.
-    IF event NOT IN ('completed', 'refused') THEN
+    -- Old tokens are checked against the entry begun, which a first run with "reconcile": false omits. The contract may
+    -- have changed since, so only the history shows whether it is missing. The role that began the run is not known,
+    -- and is stored as ''. The entry is not needed for a change without an event, which keeps the token, or when the
+    -- worker stores its result, after which no other run can begin.
+    IF event IS NOT NULL AND event NOT IN ('completed', 'refused') THEN
         INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, token,
                                                  role, login_role)
         SELECT i.scope, i.operation, i.request_key, i.created_at, 'begun', 1, i.token, '', ''
@@ -70,6 +84,7 @@ BEGIN
     PERFORM FROM idempotency_record AS i
      WHERE i.scope = r.scope AND i.operation = r.operation AND i.request_key = r.request_key FOR NO KEY UPDATE;
     IF NOT keeps_lock THEN
+        -- Roll back this block's subtransaction, which releases the lock.
         RAISE SQLSTATE 'IDM01';
     END IF;
     RETURN FOUND;
@@ -113,6 +128,8 @@ BEGIN
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         may_change := FOUND AND (token IS NULL OR r.token = token) IS TRUE;
         r.state := idempotency_checked_state(r.state);
+        -- No wait is needed if the previous round locked the row, if the transaction cannot lock rows, or if the
+        -- attempt has finished. A caller that cannot change the record continues only to check its snapshot.
         IF is_locked OR is_read_only OR r.state NOT IN ('pending', 'unknown') OR NOT (may_change OR has_one_snapshot)
         THEN
             RETURN r;
@@ -168,7 +185,8 @@ BEGIN
     RETURN @extschema@.idempotency_derive_provider_key(secret, ARRAY[scope, operation, request_key, replaced]);
 END $$;
 
--- The result of an attempt function. Only the current worker gets the token, the checkpoint and the provider key.
+-- Builds the result of an attempt function. It includes the token, the checkpoint and the provider key only if is_owner
+-- is true: for the current worker, for an operator, and for find_attempt(), which filters them itself.
 CREATE FUNCTION @extschema@.idempotency_attempt_result(
     r @extschema@.idempotency_record, state text, replayed bool, retention interval, is_owner bool
 ) RETURNS @extschema@.idempotency_attempt
@@ -209,9 +227,11 @@ LANGUAGE plpgsql AS $$
 DECLARE
     unused text := idempotency_set_current(r.scope, r.operation, r.request_key, r.attempt);
 BEGIN
-    RETURN idempotency_attempt_result(r, state, replayed, retention, true);
+    RETURN idempotency_attempt_result(r, state, replayed, retention, is_owner => true);
 END $$;
 
+-- Whether a lease argument is valid. NULL selects the default. The lower limit, half a microsecond, admits the shortest
+-- positive interval.
 CREATE FUNCTION @extschema@.idempotency_is_lease(lease interval) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN lease IS NULL OR date_part('epoch', lease) BETWEEN 0.0000005 AND @max_lease_days@ * 86400;
@@ -239,12 +259,13 @@ BEGIN
     END IF;
 END $$;
 
--- Identifies a run in the setting idempotency_sql.acquired.
+-- Identifies a run in the setting idempotency_sql.acquired. It is unrelated to idempotency_run() in effects.sql.
 CREATE FUNCTION @extschema@.idempotency_run(scope text, operation text, request_key text, token uuid) RETURNS text
 LANGUAGE sql STABLE
 RETURN array_to_json(ARRAY[scope, operation, request_key, token::text])::text;
 
--- Notes that this transaction has acquired an attempt. run is NULL if the history shows that.
+-- Notes that this transaction has acquired an attempt. Pass run if the acquisition has no history entry. The setting
+-- starts with 'on', so that it is not empty even if it lists no run.
 CREATE FUNCTION @extschema@.idempotency_note_acquired(run text DEFAULT NULL) RETURNS text
 LANGUAGE sql
 RETURN @extschema@.idempotency_set_local(
@@ -255,7 +276,8 @@ RETURN @extschema@.idempotency_set_local(
 CREATE FUNCTION @extschema@.idempotency_require_durable(r @extschema@.idempotency_record) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- An entry without a role was added after the run had begun.
+    -- An earlier transaction began the run if the setting does not list it and this transaction did not write its
+    -- history entry. An entry without a role does not count, because idempotency_store_attempt() added it later.
     IF strpos(idempotency_local('acquired') COLLATE "C",
               idempotency_run(r.scope, r.operation, r.request_key, r.token)) = 0
        AND NOT EXISTS (SELECT FROM idempotency_attempt_history AS h
@@ -266,12 +288,14 @@ BEGIN
     ELSIF NULLIF(current_setting('idempotency.transactional_tests', true), '')::bool IS NOT TRUE THEN
         PERFORM idempotency_error('same_transaction');
     ELSIF idempotency_local('test') = '' THEN
+        -- The trigger that rejects the commit has not been queued yet.
         PERFORM idempotency_prevent_commit(r, 'queued');
     END IF;
 END $$;
 
--- Queues the deferred trigger idempotency_test_rolled_back, which rejects the commit. Returns false if the record no
--- longer exists.
+-- Queues the deferred trigger idempotency_test_rolled_back, which rejects the commit, by an update that changes no
+-- value. mark is 'queued' at first, and the statement's time when the trigger queues itself again. Returns false if the
+-- record no longer exists.
 CREATE FUNCTION @extschema@.idempotency_prevent_commit(r @extschema@.idempotency_record, mark text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN

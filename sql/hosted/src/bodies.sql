@@ -1,5 +1,7 @@
 -- Size and depth limits of requests, responses and messages, and the paths at which two of them differ. A
 -- max_bytes of NULL means the default.
+--
+-- fast_paths.sql explains the assignments to "unused".
 
 -- The uncompressed size of a value in bytes. Extracting the empty path decompresses a value that comes from a table.
 CREATE FUNCTION @extschema@.idempotency_size(body jsonb) RETURNS int4
@@ -39,8 +41,8 @@ BEGIN
               FROM jsonb_array_elements(jsonb_path_query_array(body, 'strict $.** ? (@.type() == "number")')) AS n);
 END $$;
 
--- Why a value cannot be stored, as an error's name and numbers, or NULL. A value that is too long as text or too deep
--- would break pg_dump or the restore.
+-- Why a value cannot be stored, as an error's name and numbers separated by |, or NULL. A value that is too long as
+-- text or too deep would break pg_dump or the restore.
 CREATE FUNCTION @extschema@.idempotency_body_problem(body jsonb, max_bytes int4) RETURNS text
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -50,9 +52,11 @@ BEGIN
     max_bytes := LEAST(COALESCE(max_bytes, @default_body_bytes@), @max_body_bytes@);
     IF size > max_bytes THEN
         RETURN format('too_large|%s|%s', size, max_bytes);
+    -- Each level of nesting takes at least 8 bytes, so a smaller value need not be searched.
     ELSIF size > 8 * @max_body_levels@
           AND body @? 'strict $.**{@max_body_levels@} ? (@.type() == "array" || @.type() == "object")' THEN
         RETURN 'too_deep|over @max_body_levels@';
+    -- Above 32 kB or with large numbers, the text could be huge, so estimate its length before printing it.
     ELSIF size > 32768 OR body @? idempotency_large_numbers() THEN
         IF NOT idempotency_is_finite(body) THEN
             RETURN 'not_finite';
@@ -82,7 +86,8 @@ EXCEPTION WHEN invalid_parameter_value THEN
     RETURN NULL;
 END $$;
 
--- Raises an error if a value cannot be stored, and otherwise prepares for compressing it.
+-- Raises an error if a value cannot be stored. It also always calls idempotency_use_lz4(), so that the caller's
+-- following write compresses the value with lz4.
 CREATE FUNCTION @extschema@.idempotency_check_body(
     argument text, body jsonb, max_bytes int4,
     advice text DEFAULT 'Pass a smaller value, or raise the limit with configure_operation().'
@@ -133,15 +138,18 @@ BEGIN
                                   row_number() OVER (ORDER BY CASE WHEN NOT is_object THEN key::integer END,
                                                               key COLLATE "C") AS rank
                              FROM o FULL JOIN g USING (key) WHERE o.value IS DISTINCT FROM g.value)
+                -- Escape the key as in a JSON pointer, and keep the path on one line.
                 SELECT path || '/' || replace(replace(replace(replace(replace(key, '~', '~0'), '/', '~1'),
                                                       E'\n', E'\\n'), E'\t', E'\\t'), E'\r', E'\\r') AS path,
                        b.old, b.new
                   FROM b
+                 -- Missing members come first, then added ones, then changed ones.
                  ORDER BY (b.old IS NOT NULL AND b.new IS NOT NULL), b.new IS NOT NULL,
                           CASE WHEN b.new IS NULL AND is_object THEN -rank ELSE rank END
                  LIMIT @max_differences@
             LOOP
                 IF octet_length(r.path) > @max_path_bytes@ THEN
+                    -- Keep the end of the path, after an ellipsis (U+2026, or three periods in other encodings).
                     r.path := convert_from(CASE getdatabaseencoding() WHEN 'UTF8' THEN E'\\xe280a6'
                                                                       ELSE '...' END::bytea,
                                            'UTF8') || right(r.path, @max_path_bytes@);

@@ -39,6 +39,8 @@ ALTER TABLE @extschema@.operation_contract ENABLE ALWAYS TRIGGER idempotency_con
 
 -- Adds a duration to a time. The duration is converted to seconds, so that the result depends neither on the date nor
 -- on the time zone. Returns NULL if the duration is too large or not positive, because such a retention never ends.
+-- The limit of 9.2e12 seconds, about 290,000 years, keeps the result within the range of timestamptz. The duration is
+-- clamped between 0 and that limit, and either end then becomes NULL.
 CREATE FUNCTION @extschema@.idempotency_after(start timestamptz, duration interval) RETURNS timestamptz
 LANGUAGE sql STABLE
 RETURN start + make_interval(secs => NULLIF(NULLIF(

@@ -19,7 +19,8 @@ BEGIN
                 idempotency_check_first_call(operation, NULL, request, contract);
         outcome := idempotency_result('acquired', false, NULL);
     ELSE
-        outcome := idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, true);
+        outcome := idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract,
+                                       is_effect => true);
     END IF;
 END $$;
 
@@ -64,6 +65,7 @@ BEGIN
     IF code IS NOT NULL THEN
         state := 'refused';
         code := left(code, 5);
+        -- A SQLSTATE such as PT402 names the refusal's HTTP status.
         http_status := COALESCE(substring(code COLLATE "C" FROM '^PT([1-5][0-9][0-9])$')::int4, 422);
         texts := array_replace(texts, '', NULL);
         stored := idempotency_truncate(texts,
@@ -99,6 +101,7 @@ BEGIN
     IF request_key IS NULL THEN
         contract.retention := NULL;
     ELSIF FOUND THEN
+        -- Remove the last line, which is this effect's entry.
         effects := idempotency_set_local('effects', left(effects, -1 - length(split_part(effects, E'\n', -1))));
     ELSE
         PERFORM idempotency_error('record_missing');
@@ -159,7 +162,8 @@ BEGIN
     OPEN rows FOR EXECUTE 'SELECT; SELECT';
 EXCEPTION WHEN invalid_cursor_definition THEN
     IF problem = SQLERRM THEN
-        -- The statement count is approximate and may be too high; it is used only in the error message.
+        -- Remove comments and string literals, and count the nonblank parts between semicolons. The count may be too
+        -- high, but is used only in the error message.
         PERFORM idempotency_error('several_commands',
             regexp_count(regexp_replace(command COLLATE "C", E'-{2}[^\n]*|/[*][^*]*[*]/|''[^'']*''', '', 'g'),
                          E'[^;\\s][^;]*')::text);
@@ -224,8 +228,9 @@ LANGUAGE sql
 RETURN COALESCE(CASE WHEN command IS NULL THEN @extschema@.idempotency_call_function(effect, request)
                      ELSE @extschema@.idempotency_call_command(command, request) END, 'null');
 
--- Whether an effect's error is a business refusal that the contract stores. Server failures and errors about an invalid
--- effect or command are never stored.
+-- Whether an effect's error is a business refusal that the contract stores. Errors about an invalid effect or command
+-- are never stored. Neither are the server failures of classes 72 and F0, which a contract may list so that old dumps
+-- can be restored.
 CREATE FUNCTION @extschema@.idempotency_is_refusal(
     contract @extschema@.operation_contract, code text, reason text, message text
 ) RETURNS bool
@@ -270,6 +275,7 @@ BEGIN
         IF outcome.state OPERATOR(pg_catalog.=) 'released' THEN
             RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response,
                                                       http_status);
+        -- response is NULL only if the effect itself raised the error, since idempotency_call() never returns NULL.
         ELSIF response IS NULL AND @extschema@.idempotency_is_refusal(begun.contract, SQLSTATE, reason, SQLERRM) THEN
             RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, NULL, NULL,
                                                       SQLSTATE, ARRAY[SQLERRM, detail, hint]);

@@ -34,6 +34,7 @@ RETURN (SELECT concat('"', string_agg(
                         WHEN c COLLATE "C" BETWEEN ' ' AND '~' THEN c
                         WHEN getdatabaseencoding() <> 'UTF8' THEN '?'
                         WHEN ascii(c) < 65536 THEN E'\\u' || lpad(to_hex(ascii(c)), 4, '0')
+                        -- A UTF-16 surrogate pair. 55232 is 0xD800 - 0x10000 / 1024, and 56320 is 0xDC00.
                         ELSE concat(E'\\u', to_hex(55232 + ascii(c) / 1024), E'\\u', to_hex(56320 + ascii(c) % 1024))
                    END, '' ORDER BY n), '"', CASE WHEN length(value) > @max_shown_characters@ THEN '...' END)
           FROM string_to_table(left(value, @max_shown_characters@), NULL) WITH ORDINALITY AS t (c, n));

@@ -34,6 +34,7 @@ BEGIN
             IF date_part('epoch', wait_timeout) = 0 THEN
                 BEGIN
                     caller_timeout := current_setting('lock_timeout');
+                    -- 1 ms is the shortest wait, because 0 disables the timeout.
                     unused := set_config('lock_timeout', '1', true);
                     INSERT INTO idempotency_record AS i (scope, operation, request_key, request)
                     VALUES (scope, operation, request_key, request)
@@ -58,7 +59,7 @@ BEGIN
         END IF;
     END IF;
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
-    RETURN idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, false);
+    RETURN idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, is_effect => false);
 END $$;
 
 -- The common case is a small response for the transaction's only open reservation.

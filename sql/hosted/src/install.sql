@@ -93,7 +93,8 @@ BEGIN
     records := to_regclass(target || '.idempotency_record');
     SELECT pg_get_userbyid(c.relowner) INTO owner FROM pg_class AS c WHERE c.oid = records;
 
-    -- In search_path, "$user" means the current user's schema even when it is quoted.
+    -- Two dollar signs or at signs in the name could form a dollar quote or a placeholder. In search_path, "$user"
+    -- means the current user's schema even when it is quoted.
     IF target ~ '[$@].*[$@]|^pg_' OR target = '"$user"' THEN
         RAISE invalid_schema_name USING MESSAGE = 'cannot install "idempotency" in schema ' || target,
             HINT = 'Use a schema that is not a system schema and has no dollar signs or at signs in its name.';
@@ -264,7 +265,7 @@ BEGIN
 
     -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
     -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first. LOCK on
-    -- a view would also lock its tables.
+    -- a view would also lock its tables, so a view is locked by resetting an option that it does not have.
     locks := locks || ARRAY(SELECT CASE WHEN starts_with(o, 'VIEW ') THEN 'ALTER ' || o || ' RESET (check_option)'
                                         ELSE 'LOCK ' || o END
                               FROM unnest(changed) AS o GROUP BY o ORDER BY o COLLATE "C" DESC);

@@ -3,6 +3,10 @@
 --
 -- In the released names of functions and arguments, "bound" is that timeout in milliseconds, or NULL for no timeout.
 -- The argument caller_timeout is the caller's lock_timeout, which a function's SET clause would otherwise hide.
+--
+-- Throughout this edition, "FOR round IN 1..100" repeats a call that has lost a race with another transaction, and the
+-- call fails with 40001 after the last round. The limit is the extension's ROUNDS, in src/once/perform.rs. The private
+-- SQLSTATE IDM01 is raised only to roll back the block that catches it.
 
 -- Converts the value of a timeout setting to milliseconds. A number without a unit is taken as milliseconds.
 CREATE FUNCTION @extschema@.idempotency_milliseconds(setting text) RETURNS float8
@@ -62,6 +66,7 @@ BEGIN
     -- The lines after the insert, or after its function, quote the caller's statements.
     context := regexp_replace(context COLLATE "C", '(INSERT INTO|idempotency_insert).*', '');
     IF EXISTS (SELECT FROM string_to_table(context COLLATE "C", E'\n') AS line
+                -- The pattern matches a row position, such as (0,1).
                 WHERE line ~ '[0-9], ?[0-9]' AND strpos(line, table_name) > 0) THEN
         PERFORM idempotency_error('in_progress');
     END IF;
@@ -87,6 +92,7 @@ BEGIN
         VALUES (scope, operation, request_key, request, CASE WHEN token IS NOT NULL THEN 1 END, lease_until, token,
                 provider_key)
             ON CONFLICT ON CONSTRAINT idempotency_record_pkey DO NOTHING RETURNING r.created_at INTO created_at;
+    -- accept:v1 is the only built-in operation without an account.
     ELSIF account_id IS NULL THEN
         INSERT INTO @extschema@.accepted_message AS r (subscriber, message_id, message, comparison)
         VALUES (scope, request_key, request, extra)

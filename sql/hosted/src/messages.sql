@@ -1,7 +1,10 @@
 -- Accepting messages by ID.
+--
+-- fast_paths.sql explains the assignments to "unused".
 
--- Classifies a redelivery as duplicate, mismatch, abandoned or gone. A message that forget_request() has erased is not
--- compared.
+-- Classifies a redelivery as duplicate, mismatch, abandoned or gone. comparison is NULL for an ordinary record, and a
+-- JSON null for an abandoned ID or a tombstone. It has "nothing" if forget_request() has erased the message, which is
+-- then not compared.
 CREATE FUNCTION @extschema@.idempotency_redelivery(stored jsonb, comparison jsonb, message jsonb) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM message THEN 'mismatch' ELSE 'duplicate' END

@@ -87,6 +87,7 @@ BEGIN
     SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';
     wait_ms := idempotency_bound(wait_timeout, configured);
     FOR round IN 1..100 LOOP
+        -- A new stream counts as -1, which is below every valid position.
         reached := GREATEST(idempotency_position(subscriber, stream), -1);
         SELECT (array_agg(u.p ORDER BY u.n))[1], max(u.p) INTO first, last
           FROM unnest(positions) WITH ORDINALITY AS u (p, n) WHERE u.p > reached;

@@ -1,4 +1,6 @@
 -- Reserving, finishing, finding and abandoning requests. The most frequent calls are in fast_paths.sql.
+--
+-- fast_paths.sql explains the assignments to "unused".
 
 CREATE FUNCTION @extschema@.idempotency_result(
     state text, replayed bool, created_at timestamptz, completed_at timestamptz DEFAULT NULL,
@@ -99,6 +101,7 @@ BEGIN
         THEN
             PERFORM idempotency_check_first_call(operation, request_key, request, contract);
         END IF;
+        -- The setting holds only one reservation. Further ones are found by an infinite lease; see transaction.sql.
         is_indexed := NOT is_effect AND idempotency_local('reservation') <> '';
         -- Update the count before the insert, because the trigger that rejects an unfinished reservation fires only if
         -- the count is set.
@@ -277,6 +280,8 @@ BEGIN
             CONTINUE WHEN outcome IS NULL;
             RETURN outcome;
         ELSIF operation = 'consume:v1' AND round = 1 THEN
+            -- A credit cannot be abandoned, but a concurrent one may still commit, so wait for it and look again. The
+            -- account 0 is a placeholder in a row that is rolled back.
             PERFORM idempotency_probe(wait_ms, scope, operation, request_key, 0);
         ELSIF operation = 'consume:v1' THEN
             PERFORM idempotency_error('abandoned_credit');
@@ -284,9 +289,11 @@ BEGIN
             IF NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = scope::int8) THEN
                 PERFORM idempotency_no_account('request_result', scope::int8);
             END IF;
+            -- A JSON null as both request and response marks a debit as abandoned.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, 'null', 'null', scope::int8);
         ELSE
             PERFORM idempotency_check_first_call(operation, request_key, NULL, contract);
+            -- A JSON null as comparison marks a message as abandoned. Other records are marked below.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, NULL, 'null');
         END IF;
         CONTINUE WHEN created_at IS NULL;

@@ -131,6 +131,7 @@ BEGIN
     IF p.next_block >= p.blocks_total THEN
         p.next_block := 0;
     END IF;
+    -- A step reads at most 4096 blocks, and stops at the end of the round or of the table.
     until := p.next_block + LEAST(4096, p.blocks_total - p.blocks_read, p.blocks_total - p.next_block);
     -- A round first purges the table's unfinished attempts, and reads blocks once they no longer fill a batch.
     IF p.blocks_read = 0 AND p.next_item = 0
@@ -142,11 +143,13 @@ BEGIN
                                          format('(%s,0)', until)::tid, max_rows - purged::int4);
         IF batch.has_retention THEN
             purged := purged + batch.purged;
+            -- A tid has the text form of a point, whose coordinates are then the block and the item.
             until := COALESCE((batch.stopped_at::text::point)[0], until);
             p.blocks_read := p.blocks_read + until - p.next_block;
             p.next_block := until;
             p.next_item := COALESCE((batch.stopped_at::text::point)[1] + 1, 0);
         ELSE
+            -- No unlocked contract gives this table a retention, so end its round.
             p.blocks_total := p.blocks_read;
         END IF;
     END IF;

@@ -8,11 +8,13 @@
 --   idempotency_sql.attempt        the attempt that the transaction acted on last
 --   idempotency_sql.acquired       set once the transaction has begun or taken over an attempt; lists the runs
 --                                  that it has begun without a history entry
---   idempotency_sql.test           set once it has finished such an attempt, after which it cannot commit
+--   idempotency_sql.test           set once it has finished such an attempt, after which it cannot commit: 'queued',
+--                                  or the time of the last statement that fired idempotency_require_rollback()
 --
 -- Further open reservations have an infinite lease, by which the index on leases finds them. The first has none, so
 -- that its completion is a HOT update.
 
+-- Returns one of the settings above, or '' if it is not set.
 CREATE FUNCTION @extschema@.idempotency_local(name text) RETURNS text
 LANGUAGE sql STABLE
 RETURN COALESCE(current_setting('idempotency_sql.' || name, true), '');
@@ -47,6 +49,8 @@ CREATE FUNCTION @extschema@.idempotency_is_own(writer xid, written_at timestampt
 LANGUAGE plpgsql AS $$
 DECLARE
     top int8 := pg_current_xact_id_if_assigned()::text;
+    -- How far the writer's 32-bit ID is after this transaction's, modulo 2^32. From 2^31 on, the writer is older, and
+    -- so cannot be a subtransaction. A visible row whose writer is still in progress can only be this transaction's.
     distance int8 := (writer::text::int8 - top) & 4294967295;
 BEGIN
     RETURN CASE WHEN written_at >= now() - interval '1 hour' AND distance < 2147483648

@@ -19,11 +19,13 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
                to_regclass(t.name)::oid AS relation,
                replace(p.value, '{schema}', quote_ident(current_schema())) AS definition, p.value AS source
           FROM jsonb_each_text(idempotency_sql_parts()) AS p,
+               -- The first qualified name in a definition is that of its table.
                substring(p.value COLLATE "C" FROM E'\\{schema\\}\\.(\\w+)') AS t (name)
     ), drift (table_name, change, repair, is_quick) AS (
         SELECT p.table_name,
                CASE WHEN t.oid IS NULL THEN format('trigger "%s" is missing', p.name)
                     WHEN t.tgenabled = 'D' THEN format('trigger "%s" is disabled', p.name)
+                    -- tgenabled is A for ENABLE ALWAYS, R for ENABLE REPLICA, and O by default.
                     WHEN t.tgenabled::text <> COALESCE(substring(p.source FROM ' ENABLE (A|R)'), 'O')
                       OR idempotency_words(pg_get_triggerdef(t.oid)) <> idempotency_words(
                              replace(split_part(p.source, ';', 1), '{schema}', quote_ident(current_schema())))
@@ -57,6 +59,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
                     WHEN m[2] <> replace(pg_get_constraintdef(c.oid), '"', '')
                     THEN format('constraint "%s" was changed', m[1]) END, NULL, false
           FROM part AS p
+         -- m[1] is a constraint's name, and m[2] its definition if it is a primary key.
          CROSS JOIN regexp_matches(p.source, E'CONSTRAINT (\\w+)\\s(PRIMARY KEY \\([^)]*\\))?', 'g') AS m
           LEFT JOIN pg_constraint AS c ON c.conrelid = p.relation AND c.conname = m[1]
          WHERE p.kind = 'TABLE'
@@ -67,6 +70,7 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
                     WHEN m[3] IS NOT NULL AND a.attcollation <> '"C"'::regcollation
                     THEN format('column "%s" does not have collation "C"', m[1]) END, NULL, false
           FROM part AS p
+         -- m[1] is a column's name, m[2] its type, and m[3] its COLLATE clause, if any.
          CROSS JOIN regexp_matches(p.source, E'[(,]\n *"?([a-z_]+)"? ([][a-z0-9]+)( COLLATE "C")?', 'g') AS m
           LEFT JOIN pg_attribute AS a ON a.attrelid = p.relation AND a.attname = m[1]
          WHERE p.kind = 'TABLE'
@@ -99,6 +103,7 @@ BEGIN ATOMIC
     SELECT d.table_name, d.change FROM @extschema@.idempotency_drift() AS d WHERE d.repair IS NULL;
 END;
 
+-- Returns no rows, because this edition records grants as privileges and not in tables.
 CREATE FUNCTION @extschema@.idempotency_grant_tables(OUT records regclass, OUT key text, OUT is_scanned bool)
 RETURNS SETOF record
 LANGUAGE sql STABLE
