@@ -77,6 +77,7 @@ impl Captured {
     /// Keeps a request running after a disconnect, for a handler that calls `attempt` itself.
     pub fn persist(&self) {
         if let Some(slot) = self.0.upgrade() {
+            // `Running` is what keeps the request alive. No task records this response, so the channels are closed.
             let progress = Arc::new(Progress::default());
             progress.set(Phase::Running);
             lock(&slot).get_or_insert(Channels {

@@ -110,7 +110,7 @@ impl CurrentAttempt {
     /// as final, and pays again with a new key. The replacement itself passes.
     pub(super) fn withhold(&self, status: StatusCode) -> bool {
         self.withholds_refusals
-            && status::effects(status).attempt == Final::IfSettled
+            && status::effects(status).attempt == Final::UnlessWithheld
             && !self.provider_responded.load(Ordering::Relaxed)
             && self.withheld.set(status).is_ok()
     }

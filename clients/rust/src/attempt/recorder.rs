@@ -194,6 +194,7 @@ impl Drop for Recorder {
             let drain = async move {
                 let mut recorder = Self { body, copy: Some(copy), first: None };
                 let _ = tokio::time::timeout(limit, recorder.drain()).await;
+                // Otherwise, dropping this recorder after a timeout would spawn another task.
                 recorder.copy = None;
             };
             runtime.spawn(drain.in_current_span());

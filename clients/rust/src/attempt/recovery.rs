@@ -168,12 +168,13 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
     decide: &mut impl FnMut(UnsettledAttempt) -> F,
     counts: &mut RecoveryCounts,
 ) -> Result<(), NoVerdict> {
+    // `needs_decision` is false if the outcome was never unknown, so `decide` has nothing to find out.
     let mut verdict = Verdict::RunAgain;
     if row.try_get("needs_decision")? {
         if recovery::is_taken(pool, key).await? {
             return Err(NoVerdict::Raced);
         }
-        let attempt = unsettled(key, row)?;
+        let attempt = to_attempt(key, row)?;
         verdict = match guarded("decide", async { decide(attempt).await }).await? {
             Verdict::RunAgain if may_be_running => Verdict::NotYet,
             verdict => verdict,
@@ -198,13 +199,13 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
             return Ok(());
         }
     };
-    recovery::settle(pool, key, row, decision, record).await?;
+    recovery::commit_verdict(pool, key, row, decision, record).await?;
     *count += 1;
     Ok(())
 }
 
 /// Converts a listed row to the argument of `decide`.
-fn unsettled(key: &Key, row: &PgRow) -> sqlx::Result<UnsettledAttempt> {
+fn to_attempt(key: &Key, row: &PgRow) -> sqlx::Result<UnsettledAttempt> {
     let time = |name| -> sqlx::Result<SystemTime> {
         Ok(UNIX_EPOCH + Duration::try_from_secs_f64(row.try_get(name)?).unwrap_or_default())
     };

@@ -59,7 +59,7 @@ async fn claim_key(
     key.options.scope_setting.clone_from(&config.scope_setting);
     let pool = config.attempt_pool.clone().unwrap_or_else(|| config.derived_pool.get(&config.pool));
     // Created before the task is spawned, so that `drain_attempts` cannot miss the run.
-    let owner = Owner::new(pool, key, uuid::Uuid::new_v4().to_string(), true);
+    let owner = Owner::new(pool, key, uuid::Uuid::new_v4().to_string(), /* autocommit */ true);
     tokio::spawn(claim::own(Arc::clone(config), owner, fingerprint, claim_sender, reports).in_current_span());
     let interrupted = |error| Error::Unavailable(Detail::caused("the claim of the key was interrupted", error));
     match claim.await.map_err(interrupted)?? {

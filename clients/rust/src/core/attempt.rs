@@ -142,7 +142,8 @@ pub async fn attempt<R: IntoCompletion>(
     transaction::require_none("attempt", "its record must commit before the provider is called")?;
     checks::lease(key.lease)?;
     let request = statements::encode_request(request)?;
-    let mut owner = Owner::new(pool.clone(), key, String::new(), false);
+    // The token stays empty until `acquired` reads the one that the database generates.
+    let mut owner = Owner::new(pool.clone(), key, String::new(), /* autocommit */ false);
     let (key, mut transaction) = (&owner.key, pool.begin().await?);
     let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
     let begin = statements::begin_attempt(key, &request, None, wait);
@@ -219,7 +220,7 @@ async fn finish<T: DeserializeOwned>(
             let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
             record(transaction.connection(), &response).await.map_err(failed)?;
         }
-        transaction.check().await?;
+        transaction.verify_and_lower_fence().await?;
         let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)
     }

@@ -194,9 +194,10 @@ impl Owner {
         Ok(row.try_get::<Option<&str>, _>("state")?.map(|state| self.failed(state, &note)))
     }
 
-    /// Closes a failed run, and warns unless the attempt is finished. Returns true if a retry will run again.
+    /// Closes a failed run, and warns unless the attempt is finished. `state` is empty if the statement has failed.
+    /// Returns true if a retry will run again.
     fn failed(&self, state: &str, note: &str) -> bool {
-        // The confirmation of a commit was lost, or another run has finished the attempt.
+        // A failed run can find its attempt finished: by another run, or by its own commit whose confirmation was lost.
         if !matches!(state, "completed" | "refused" | "abandoned") {
             self.running.warn(note);
         }

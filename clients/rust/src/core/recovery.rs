@@ -60,7 +60,9 @@ impl<E: Into<Error>> From<E> for NoVerdict {
         let error = error.into();
         match error {
             Error::StaleAttempt(_) | Error::WrongState(_) => Self::Raced,
+            // A lock timeout, a serialization failure or a deadlock.
             _ if ["55P03", "40001", "40P01"].iter().any(|code| error.has_sqlstate(code)) => Self::Raced,
+            // 42501 is insufficient_privilege.
             _ if matches!(error, Error::Unavailable(_)) || error.has_sqlstate("42501") => Self::Fatal(error),
             _ => Self::Failed(error.into()),
         }
@@ -97,7 +99,7 @@ pub(crate) async fn is_taken(pool: &PgPool, key: &Key) -> Result<bool, Error> {
 }
 
 /// Commits the verdict for a `row` of [`list`], together with the writes of `record`.
-pub(crate) async fn settle(
+pub(crate) async fn commit_verdict(
     pool: &PgPool,
     key: &Key,
     row: &PgRow,
@@ -118,7 +120,7 @@ pub(crate) async fn settle(
             guarded("record", async { record(transaction.connection()).await }).await?;
             transaction.allow_commit().await.map_err(failed)?;
         }
-        transaction.check().await.map_err(failed)
+        transaction.verify_and_lower_fence().await.map_err(failed)
     }
     .await;
     transaction.end(result).await

@@ -15,7 +15,8 @@ pub(crate) struct DerivedPool(Arc<OnceLock<(PgPool, oneshot::Sender<()>)>>);
 impl DerivedPool {
     /// Returns a small pool with the current settings of the application's pool. The first call creates it.
     pub fn get(&self, application: &PgPool) -> PgPool {
-        // Without a cache, sqlx parses and binds separately, and a pooler could use two connections for that.
+        // The statement cache is turned on, even if the application has disabled it. Without a cache, sqlx parses and
+        // binds separately, and a pooler could use two connections for that.
         let settings = (*application.connect_options()).clone().statement_cache_capacity(32);
         let (pool, _) = self.0.get_or_init(|| {
             // A statement that finds its connection closed is retried, which saves the round trip of a test.

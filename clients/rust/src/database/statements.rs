@@ -93,6 +93,7 @@ async fn prepare(within: &mut Transaction<'_>, options: &Options, row: &PgRow, i
     if !is_new {
         prepare_replay(within.connection(), options).await?;
     } else if row.try_get::<Option<&str>, _>("fence")?.is_none() {
+        // No fence could be raised, as behind a pooler, so the narrower defense is needed.
         within.close_if_aborted().await?;
     }
     Ok(())

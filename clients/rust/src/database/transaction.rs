@@ -80,9 +80,11 @@ pub(crate) fn lower_fence(id: &str) -> String {
 /// application's last statement, because `COMMIT` of an aborted transaction reports no error.
 pub(crate) struct Transaction<'a> {
     connection: AnyConnection<'a>,
+    /// Unique in this process. `pg_idempotency.fence` holds it while this transaction's fence is raised.
     pub id: String,
-    /// The number of sqlx transactions and savepoints around this one.
+    /// The number of sqlx transactions and savepoints around this one. Unless it is 0, this one is a savepoint.
     outer: usize,
+    /// False once `commit` has succeeded or `queue_rollback` has run.
     open: bool,
     /// True if sqlx has ended the transaction, and `connection` has begun a substitute that must not commit.
     lost: bool,
@@ -106,6 +108,7 @@ impl<'a> Transaction<'a> {
         });
         let mut transaction = Self { connection, id, outer, open: true, lost: false };
         match start(&mut transaction.connection, statement).await.map_err(Error::from) {
+            // The error of `REQUIRE_NEW`.
             Err(error) if outer == 0 && error.has_sqlstate("42704") => Err(Mistake::HANDLER.error(
                 "the connection was in a transaction that sqlx did not begin, which is now rolled back; call begin() \
                  instead of sending BEGIN",
@@ -117,7 +120,8 @@ impl<'a> Transaction<'a> {
     /// Returns the connection for the next statement. If sqlx has ended the transaction, begins another that never
     /// commits. Unlike the fence, this works with a pooler.
     pub fn connection(&mut self) -> &mut PgConnection {
-        // A try fails only by consuming the error of an earlier statement.
+        // A try fails only by consuming the error of an earlier statement, so a later one can succeed. The limit keeps
+        // this loop, which never yields, from running indefinitely.
         for _ in 0..16 {
             if self.connection.is_in_transaction() {
                 break;
@@ -145,7 +149,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Lowers the fence of an outermost transaction. Fails if application code has aborted or ended it.
-    pub async fn check(&mut self) -> Result<(), Error> {
+    pub async fn verify_and_lower_fence(&mut self) -> Result<(), Error> {
         let check = format!("{} WHERE pg_catalog.current_setting('pg_idempotency.open', true) = 'on'", self.lowering());
         self.intact()?.fetch_optional(AssertSqlSafe(check)).await?.map(drop).ok_or_else(ended)
     }
@@ -177,6 +181,7 @@ impl<'a> Transaction<'a> {
     pub async fn allow_commit(&mut self) -> Result<(), Error> {
         let close = format!("CLOSE pg_idempotency_{}", self.outer);
         match self.intact()?.execute(AssertSqlSafe(close)).await.map_err(Error::from) {
+            // invalid_cursor_name: the cursor has ended with its transaction.
             Err(error) if error.has_sqlstate("34000") => Err(ended()),
             result => result.map(drop),
         }
@@ -201,10 +206,15 @@ impl<'a> Transaction<'a> {
         result
     }
 
-    /// Rolls back. Waits for that, so that an immediate retry finds the key free, unless a statement is still running.
+    /// Rolls back and waits for that, so that an immediate retry finds the key free.
+    ///
+    /// If a statement is still running after `STATEMENT_GRACE`, this stops waiting, and dropping `self` queues the
+    /// rollback. That limit does not apply if this is a savepoint that sqlx has already left.
     pub async fn roll_back(mut self) {
         if self.outer > 0 && Manager::get_transaction_depth(&self.connection) <= self.outer {
-            // sqlx has left the savepoint, which still exists. If this fails, it aborts the caller's transaction.
+            // The savepoint still exists, but sqlx no longer counts it, so this rebuilds sqlx's private name for it.
+            // If the statement fails, it aborts the caller's transaction. `open` can stay true, because `drop` finds
+            // no level left to roll back.
             self.drain().await;
             let statement = format!("ROLLBACK TO SAVEPOINT _sqlx_savepoint_{}", self.outer);
             let _ = self.connection.execute(AssertSqlSafe(statement)).await;

@@ -53,6 +53,7 @@ scope_from!(String, &str, i32, i64, u32, u64, uuid::Uuid, &uuid::Uuid);
 
 impl<T: Into<Scope>> From<Option<T>> for Scope {
     fn from(scope: Option<T>) -> Self {
+        // `Self(None)` would mean `UNPROTECTED`, so a missing scope becomes a blank one, which `validate` rejects.
         scope.map_or_else(|| "".into(), Into::into)
     }
 }

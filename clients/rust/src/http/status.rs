@@ -21,7 +21,7 @@ pub(crate) enum Final {
     /// For a transaction: only if the response has `Commit`.
     IfCommit,
     /// For an attempt: not if an earlier run may have acted, unless the provider has responded.
-    IfSettled,
+    UnlessWithheld,
     Never,
 }
 
@@ -34,13 +34,13 @@ pub(crate) struct Effects {
 
 /// Returns when a response with this status is stored, for each mode.
 pub(crate) fn effects(status: StatusCode) -> Effects {
-    use Final::{Always, IfCommit, IfSettled, Never};
+    use Final::{Always, IfCommit, Never, UnlessWithheld};
     let (transaction, without_mode, attempt) = match status.as_u16() {
         _ if is_success(status) => (Always, Always, Always),
         _ if is_fault(status) => (Never, Never, Never),
         REQUEST_TIMEOUT => (IfCommit, IfCommit, Never),
-        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfCommit, IfCommit, IfSettled),
-        _ => (IfCommit, Always, IfSettled),
+        UNAUTHORIZED | CONFLICT | TOO_EARLY | TOO_MANY_REQUESTS => (IfCommit, IfCommit, UnlessWithheld),
+        _ => (IfCommit, Always, UnlessWithheld),
     };
     Effects { transaction, without_mode, attempt }
 }

@@ -91,7 +91,8 @@ fn reports_gone(body: &[u8]) -> bool {
     serde_json::from_slice(body).is_ok_and(|body: serde_json::Value| body["error"]["code"] == "idempotency_gone")
 }
 
-/// Fails if the contract calls the status transient, which storing the marker would not reveal. Changes nothing.
+/// Fails if the contract calls the status transient, which storing the marker would not reveal. To find out, it stores
+/// a placeholder response with that status, and rolls that back.
 pub(crate) async fn check_status(
     connection: &mut PgConnection,
     key: &Key,
@@ -99,7 +100,8 @@ pub(crate) async fn check_status(
     status: u16,
 ) -> Result<(), Error> {
     let statement = statements::finish(key, "state", &Completion::new("0".into()).http_status(status), token);
-    // A failed savepoint would end the transaction.
+    // Detects an aborted transaction first. Creating a savepoint would fail there, and sqlx would then end the
+    // transaction.
     connection.execute("SELECT").await?;
     let mut trial = connection.begin().await?;
     let result = statement.execute(&mut *trial).await.map_err(Error::from);

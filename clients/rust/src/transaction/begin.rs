@@ -97,7 +97,8 @@ impl Slot {
             let _ = IN_TRANSACTION.try_with(|flag| flag.set(true));
         }
         if let State::Open(open) = &mut *state {
-            // A copy that was made before an earlier extraction is how middleware retries.
+            // Middleware retries with a copy of the request that it made before the handler ran. Such a copy has
+            // counted fewer extractions than the transaction.
             open.retried |= open.used && self.extractions != open.extractions;
             if open.retried {
                 return Err(Mistake::ROUTE_SETUP.error(RETRIED).into_response());

@@ -80,9 +80,10 @@ impl Exchange {
         // If the application still holds `Tx`, the transaction rolls back when that is dropped.
         let remaining = self.state.try_lock().map(|mut state| mem::take(&mut *state));
         let Ok(State::Open(Open { mut transaction, .. })) = remaining else { return result };
-        // A write that the fence has stopped would look like a temporary failure.
+        // If the handler has ended the transaction, the fence rejects its next write with a read-only error, which
+        // looks like a temporary failure. Verifying the transaction reveals the real cause.
         let is_read_only = result.as_ref().is_ok_and(|response| response.extensions().get::<ReadOnly>().is_some());
-        let checked = if is_read_only { transaction.check().await } else { Ok(()) };
+        let checked = if is_read_only { transaction.verify_and_lower_fence().await } else { Ok(()) };
         transaction.roll_back().await;
         match checked {
             Err(ended @ Error::WrongState(_)) => Err(ended),
@@ -94,8 +95,8 @@ impl Exchange {
     /// qualify for a commit.
     async fn try_commit(&self, response: Response) -> Result<Response, Error> {
         let succeeded = status::is_success(response.status());
-        // These values apply if `Tx` is still held. A body of known size is taken not to hold it, so a spawned task
-        // does.
+        // These initial values apply if the lock is taken, which means that something still holds `Tx`: the response
+        // stream or a spawned (`detached`) task. A body of known size is assumed not to be such a stream.
         let (mut buffer, mut detached) = (true, response.body().size_hint().exact().is_some());
         if let Ok(mut state) = self.state.try_lock() {
             match &mut *state {
@@ -151,7 +152,7 @@ impl Exchange {
             _ if self.config.rollback_client_errors && status.is_client_error() => false,
             Final::Always => true,
             Final::IfCommit => extensions.get::<Commit>().is_some(),
-            Final::IfSettled | Final::Never => false,
+            Final::UnlessWithheld | Final::Never => false,
         }
     }
 
@@ -185,7 +186,7 @@ impl Exchange {
 
     /// Stores the response or its 410 marker. Without a key, only checks that the transaction is intact.
     async fn complete(&self, open: &mut Open, response: &response::Parts, body: &[u8]) -> Result<(), Error> {
-        let Some(key) = &open.key else { return open.transaction.check().await };
+        let Some(key) = &open.key else { return open.transaction.verify_and_lower_fence().await };
         let completion = if self.config.store_body {
             stored::completion(response, body)
         } else {

@@ -71,7 +71,7 @@ type Claimed = { [ATTEMPT]?: RouteAttempt };
 export const attemptOf = (request: object): RouteAttempt | undefined => (request as Claimed)[ATTEMPT];
 
 const BEGUN = OUTCOME.and({ provider_key: 'provider_key', attempt: 'attempt' });
-const UNSETTLED =
+const EARLIER_RUN_UNKNOWN =
   'an earlier request with this idempotency key may have had an effect, so its outcome is not known yet';
 
 /** The handler's view of a claim. It is reachable from the request, so it keeps the claim private from loggers. */
@@ -175,7 +175,7 @@ export class Claim {
     this.outerHeaders = outerHeaders;
     this.deadline = performance.now() + attemptTimeoutMs;
     this.timeout = setTimeout(() => this.timeOut(attemptTimeoutMs), attemptTimeoutMs).unref();
-    this.lease.start(false);
+    this.lease.start(/* keepsProcessAlive */ false);
   }
 
   /** Records the handler's call of `notPerformed` or `providerResponded`. */
@@ -197,7 +197,7 @@ export class Claim {
     const isFinal = isClientError(status) && ruleFor(status).attempt === 'store';
     if (!this.rejection && (!isFinal || !this.withholdsRefusals || this.hasProviderResponded)) return undefined;
     this.replacedStatus = status;
-    const response = problem(this.rejection ?? new OutcomeUnknownError(UNSETTLED), this.log)!;
+    const response = problem(this.rejection ?? new OutcomeUnknownError(EARLIER_RUN_UNKNOWN), this.log)!;
     return { ...response, headers: [...sharedHeaders([...headers], this.outerHeaders), ...response.headers] };
   }
 
@@ -232,7 +232,7 @@ export class Claim {
   finish(outcome: Captured | string, hasStopped: boolean): Promise<void> {
     if (this.finished) return this.finished;
     clearTimeout(this.timeout);
-    track(this.owner); // After attemptTimeoutMs, it no longer was.
+    track(this.owner); // `timeOut` may have stopped `drainAttempts` from waiting for this run.
     const onEnd = this.conclude.bind(this);
     return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
@@ -281,6 +281,7 @@ export class Claim {
    */
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
     const { owner, connections } = this;
+    // This call can release the attempt. If no retry may run, it is rolled back, and only its result is used.
     const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.dryRun(call));
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
@@ -295,7 +296,8 @@ export class Claim {
         if (!(error instanceof InvalidArgumentError)) throw error; // The contract's size limit.
       }
     }
-    // The marker has another status, so an older database needs a completion that is rolled back for the real one.
+    // An older database reports a transient status only by rejecting the completion. The marker has status 410, so a
+    // completion with the real status is tried first, and rolled back.
     if (isError(status) && !(await owner.isCurrent()))
       await connections.dryRun(complete(new Result(null, { httpStatus: status })));
     await connections.call(complete(toStoredResult({ storeBody: false }, response)));
@@ -321,7 +323,7 @@ export class Claim {
           return retry(Math.min(2 * delayMs, this.lease.intervalMs), false);
         }
       };
-      void retry(50, true)
+      void retry(/* delayMs */ 50, /* isFirst */ true)
         .catch(() => undefined) // The application's log function has failed.
         .then((result) => {
           void this.lease.stop();
@@ -338,7 +340,7 @@ export class Claim {
    */
   private timeOut(ms: number): void {
     this.isTimedOut = true;
-    this.lease.end = 0;
+    this.lease.end = 0; // The handler now sees `leaseLost`.
     void this.lease.stop();
     const note = `the handler did not end within attemptTimeoutMs (${ms})`;
     // The handler may never end, so neither the report nor drainAttempts waits for it any longer.

@@ -110,7 +110,7 @@ const LISTED = new Columns({
   token: 'expected_token',
   needs_decision: 'needs_decision',
   is_freed: 'is_freed',
-  // A later time would not do for RUN_AGAIN, because the run must have ended before `decide` asks the provider.
+  // The age is measured at the listing, because RUN_AGAIN is safe only if the run had ended before `decide` was called.
   age: `${milliseconds('pg_catalog.clock_timestamp()')} - ${milliseconds('last_run_at')}`,
 });
 const REPLAYED = new Columns({ replayed: 'replayed' });
@@ -201,7 +201,8 @@ async function recover<Tx>(
     if (decision !== RUN_AGAIN && !response) {
       throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');
     }
-    // An attempt that was released to run again is listed only after its client has had the time to retry.
+    // `is_freed` marks a released attempt in which no run has an unknown outcome. It is listed only after its client
+    // has had the time to retry, so it is abandoned.
     const [verdict, stored] = response
       ? toVerdict(response)
       : ([isTrue(row.is_freed) ? 'abandoned' : 'retry', NO_RESPONSE] as const);

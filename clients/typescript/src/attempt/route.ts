@@ -40,7 +40,10 @@ const REPEATABLE_DEFAULT = withEntry(
 export class AttemptRoute<Request extends object> extends Route<Request> {
   readonly #connections = new Connections(this.options);
 
-  /** If this returns true, the adapter calls the handler directly instead of `admit`. Throws like `isCovered`. */
+  /**
+   * If this returns true, the adapter calls the handler directly instead of `admit`. Either way, it makes
+   * `transactionOf` return the pool. Throws like `isCovered`.
+   */
   bypasses(incoming: Incoming<Request>): boolean {
     const isCovered = this.isCovered(incoming);
     // A handler that was written for transaction mode keeps working, on the pool.

@@ -130,7 +130,7 @@ export async function attempt<R, T, Tx = ClientBase>(
       current.leaseLost ||= renewed.state !== 'acquired';
       return renewed;
     });
-    lease.start(true);
+    lease.start(/* keepsProcessAlive */ true);
     const call = async () => fn(current);
     return await perform(driver, owner, () => call().finally(() => lease.stop()), options);
   } finally {
@@ -202,8 +202,8 @@ async function complete<T, Tx>(
       });
     } catch (error) {
       // An ORM reports a lost connection with errors of its own, which have no SQLSTATE.
-      const isDrivers = error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError);
-      if (!isDrivers && !isConnectionError(error)) throw error;
+      const isFromDriver = error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError);
+      if (!isFromDriver && !isConnectionError(error)) throw error;
       if (tries === RECONNECT_DELAYS_MS.length) {
         throw notStored('was called, but repeated tries to store its response failed', error);
       }

@@ -27,7 +27,7 @@ export class Lease {
     const renew = async () => {
       const end = performance.now() + this.ms;
       const row = await this.renew().catch(ignore);
-      if (!this.timer) return;
+      if (!this.timer) return; // `stop` was called during the renewal.
       if (row) this.end = row.state === 'acquired' ? end : 0;
       if (this.end) this.start(keepsProcessAlive);
     };

@@ -18,7 +18,10 @@ const UNDEFINED_FUNCTION = '42883';
 const MAY_HAVE_ACTED = new Columns({ acted: 'may_have_acted' });
 const NEEDS_RECONCILIATION = new Columns({ needed: 'needs_reconciliation' });
 
-/** Each method that leaves the outcome unknown logs that. A `note` goes into the attempt's history. */
+/**
+ * Holds the fencing token of one run, and sends that run's statements. Each method that leaves the outcome unknown logs
+ * that. A `note` goes into the attempt's history.
+ */
 export class Ownership {
   readonly token: Argument = ['uuid', randomUUID()];
   /** Whether the outcome of an earlier run is unknown. Set by `readHistory`. */

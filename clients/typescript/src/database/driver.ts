@@ -50,6 +50,7 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
     const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
     return driver as Driver<Tx>;
   }
+  // An object with `dialect` is an ORM's, such as a Drizzle database without fromDrizzle().
   if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return checked(database as Driver<Tx>);
   throw new TypeError(
     'database must be a node-postgres pool or client, a Prisma client, fromDrizzle(db), or a Driver for another ORM',
@@ -139,7 +140,8 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
   try {
     const row = await begin(transaction, first);
     const result = await supervise(transaction, (tx, query, last) => work(tx, noted(query), last, row), commitAfter);
-    // A client that sends no batches may be part of an enclosing transaction, whose next query would overlap this one.
+    // A replay has written nothing, so on a pool its COMMIT runs in the background. That excludes a client that sends
+    // no batches: it may be part of an enclosing transaction, whose next query would overlap the COMMIT.
     if (!isCommitted && isReplay && transaction.sendsBatches && isPool(transaction.pool)) {
       transaction.queue = commitAfter([]).catch(() => (transaction.mustClose = true));
     } else if (!isCommitted) {

@@ -34,7 +34,7 @@ function nameOf({ text, types }: Typed): string {
   return names.get(key)!;
 }
 
-/** Sends Parse unless `prepared` has the statement, and returns its name. Without `prepared`, it has none. */
+/** Sends Parse unless `prepared` has the statement, and returns its name. Without `prepared`, it is unnamed (''). */
 export function parseOnce(connection: Connection, statement: Typed, prepared?: Set<string>): string {
   const name = prepared ? nameOf(statement) : '';
   if (prepared?.has(name)) return name;

@@ -78,7 +78,7 @@ const ABORT_ALL_LEVELS = `ROLLBACK AND CHAIN; ${ABORT}`;
  * Meanwhile, a running operation queues its next statement, which then fails instead of following the ROLLBACK.
  */
 async function abort(tx: Raw, statement: string): Promise<void> {
-  // An extension that swallows errors makes every round look skipped.
+  // The number of rounds is limited, because an extension that swallows errors makes every round look skipped.
   for (let round = 0; round < 5; round++) {
     if (!isSkipped(await tx.$queryRawUnsafe(statement).then(undefined, () => []))) return;
   }
@@ -115,7 +115,7 @@ const JOINED = /^(?:[^:\n]+: )?(.*?)(?:\nDETAIL: (.*?))?(?:\nHINT: (.*))?$/s;
 function serverFields({ driverAdapterError, code, message = '' }: Meta): ServerFields | undefined {
   const { originalCode, originalMessage = '', ...fields } = driverAdapterError?.cause ?? {};
   if (originalCode) return { code: originalCode, message: originalMessage, detail: fields.detail, hint: fields.hint };
-  if (!/^[0-9A-Z]{5}$/.test(code ?? '')) return undefined;
+  if (!/^[0-9A-Z]{5}$/.test(code ?? '')) return undefined; // Not a SQLSTATE.
   const [, primary, detail, hint] = JOINED.exec(message)!;
   return { code: code!, message: primary, detail, hint };
 }

@@ -46,7 +46,7 @@ export function markConnectionError(error: unknown): unknown {
   return error;
 }
 
-/** Whether the connection has failed, or the server has closed it. */
+/** Whether the connection has failed (class 08), or the server has closed it (57P, or 25P03 if it was idle). */
 export function isConnectionError(error: unknown): boolean {
   const cause = driverError(error);
   return cause !== undefined && (connectionErrors.has(cause) || /^(08|57P|25P03)/.test(sqlstate(cause)));
@@ -74,7 +74,7 @@ export function translateCall(error: unknown, schema: string, name: string): unk
   const cause = driverError(error);
   // Only an error in the statement itself has a position; one in a trigger that the statement fires has none.
   // Prisma drops the position, but the message names the missing object in every language.
-  const missing = sqlstate(error) === '3F000' ? schema : name;
+  const missing = sqlstate(error) === '3F000' ? schema : name; // invalid_schema_name
   const isInStatement = serverErrors.has(error as Error) ? cause?.message.includes(missing) : cause?.position;
   if (!UNDEFINED_SCHEMA_OR_FUNCTION.test(sqlstate(error)) || !isInStatement) return translate(error);
   return setupError(

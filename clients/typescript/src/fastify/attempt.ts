@@ -57,6 +57,7 @@ function protect(route: AttemptRoute<FastifyRequest>, handler: RouteHandlerMetho
     const choice = choiceOf(route, request, reply);
     if (!choice) return attempt();
     return choice.then((isChosen) => {
+      // Undefined means that `choiceOf` has sent an error response.
       const result = isChosen === undefined ? undefined : isChosen ? attempt() : call();
       return result === undefined ? reply : result; // Fastify then waits for the reply.
     });

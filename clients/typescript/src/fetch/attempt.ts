@@ -31,7 +31,7 @@ export function inAttempt<R extends Request, Rest extends unknown[]>(
       // React Router responds by throwing. What a framework makes of any other error is not visible here.
       if (error instanceof Response) throw await relay(admission, error, request.signal);
       const replacement = await substitute(admission, { status: raisedStatus(error) });
-      await admission.finish(NO_RESPONSE, true);
+      await admission.finish(NO_RESPONSE, /* hasStopped */ true);
       if (!replacement) throw error;
       route.logOf(exchange)(error);
       return replacement;

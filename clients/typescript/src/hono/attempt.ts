@@ -62,8 +62,8 @@ export const captureResponse: MiddlewareHandler = async (c: Captured, next) => {
 
 /** Ends the attempt without a stored response: now, or when the handler has ended if it is still running. */
 async function abandon({ claim, running }: Capture): Promise<void> {
-  if (running) void running.then(() => claim?.finish(FOREIGN_RESPONSE, true));
-  else await claim?.finish(NO_RESPONSE, true);
+  if (running) void running.then(() => claim?.finish(FOREIGN_RESPONSE, /* hasStopped */ true));
+  else await claim?.finish(NO_RESPONSE, /* hasStopped */ true);
 }
 
 /** Returns middleware that claims the key, and leaves the claim or a replacement response for `captureResponse`. */

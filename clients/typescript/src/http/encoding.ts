@@ -17,6 +17,7 @@ const DESCRIBES_ENCODED_BODY = new Set(['content-encoding', 'content-digest', 'c
 
 const split = (list: string, separator: string) => list.split(separator).map((item) => item.trim().toLowerCase());
 
+/** Whether the header lists the coding, or else `*`, with a weight other than q=0. */
 function accepts(acceptEncoding: string, coding: string): boolean {
   const entries = split(acceptEncoding, ',').map((entry) => split(entry, ';'));
   const entry = entries.find(([name]) => name === coding) ?? entries.find(([name]) => name === '*');

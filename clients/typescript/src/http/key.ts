@@ -29,6 +29,7 @@ export function parseKey(header: string | string[] | null | undefined, name = KE
   const invalid = (problem: string) => new InvalidKeyError(`the ${name} header ${problem}`);
   if (header == null) throw invalid('is required');
   const value = String(header).trim();
+  // Finds a comma, or a character that is not printable ASCII.
   const character = /[^ -~]|,/u.exec(value)?.[0];
   if (character === ',') throw invalid('contains a comma or is repeated; send one key without commas');
   if (character) {
@@ -36,6 +37,7 @@ export function parseKey(header: string | string[] | null | undefined, name = KE
     throw invalid(`contains the character U+${code}; use only printable ASCII characters`);
   }
   if (value === '' || value === '""') throw invalid('is empty');
+  // Group 1 is a quoted key, in which only \" and \\ are escapes. Group 2 is a bare key.
   const match = /^(?:"((?:[^"\\]|\\["\\])+)"|([^"]+))$/.exec(value);
   if (!match) throw invalid('has a misplaced double quote or backslash; within quotes, write them as \\" and \\\\');
   return match[2] ?? match[1].replace(/\\(.)/g, '$1');

@@ -293,7 +293,7 @@ const RULES = { transaction: routeRules(false), attempt: routeRules(true) };
  * Throws `ConfigurationError` for the first option that is rejected. Replaces a value of another type, such as a numeric
  * string, with the declared one.
  */
-export function checkOptions<Request>(options: RouteOptions<Request>): void {
+export function coerceOptions<Request>(options: RouteOptions<Request>): void {
   const checked = readOptions('a route', options, options.mode === 'attempt' ? RULES.attempt : RULES.transaction);
   for (const name of Object.keys(RULES.attempt) as (keyof typeof checked)[]) {
     const value = checked[name];

@@ -13,7 +13,7 @@ import { Report } from './events.js';
 import { type Fingerprint, secretOf, withSecret } from './fingerprint/request.js';
 import { addKeySource, checkKey, KEY_HEADER, parseKey, SAFE_METHODS } from './key.js';
 import { checkNested, exemptionError, enclosingOf, setEnclosing, TWO_CONNECTIONS } from './nesting.js';
-import { checkOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
+import { coerceOptions, DEFAULT_OPERATION, MAX_RESPONSE_BYTES, type RouteOptions, scopeName } from './options.js';
 import type { HttpResponse } from './response.js';
 import { toReplay } from './stored.js';
 import { Binding } from './transaction-of.js';
@@ -40,7 +40,7 @@ export abstract class Route<Request extends object> {
   readonly #warned = new Set<string>();
 
   constructor(options: RouteOptions<Request>) {
-    checkOptions(options);
+    coerceOptions(options);
     addKeySource(options);
     this.#secret = secretOf(options);
     this.#options = options;
@@ -85,6 +85,7 @@ export abstract class Route<Request extends object> {
     const outer = enclosingOf(incoming.request);
     if (!outer) return false;
     try {
+      // The outer adapter has `reject` only if it holds a key.
       const isSame = this.compare(outer.route.options, incoming, Boolean(outer.reject));
       if (outer.reject) return !this.options.exempt || SAFE_METHODS.has(incoming.method);
       if (!isSame || !outer.hasTransaction) return false;
@@ -98,7 +99,10 @@ export abstract class Route<Request extends object> {
     }
   }
 
-  /** Whether an outer adapter holds the key. It would store the response, so an exemption is a conflict. */
+  /**
+   * Whether an outer adapter holds the key. That adapter would store the response, so if this one exempts the request,
+   * this rejects the outer adapter's request and throws.
+   */
   protected async isHeld(incoming: Incoming<Request>): Promise<boolean> {
     const outer = enclosingOf(incoming.request);
     if (!outer?.reject) return false;
@@ -111,7 +115,10 @@ export abstract class Route<Request extends object> {
     }
   }
 
-  /** Returns false if it is known, without calling the application's functions, that a request needs no protection. */
+  /**
+   * Returns false if it is known, without calling the application's functions, that a request needs no protection. If
+   * the reason is a missing key, it also records this adapter on the request for inner ones, as `enter` does.
+   */
   protected mayApply(incoming: Incoming<Request>): boolean {
     if (SAFE_METHODS.has(incoming.method)) return false;
     // Even without a key, an inner adapter must know whether the request is exempt.

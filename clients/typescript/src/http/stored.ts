@@ -63,7 +63,7 @@ export function fromStored(status: number, stored: unknown): HttpResponse | unde
   return { status, headers: headers.map(toHeader), body: Buffer.from(body, 'base64') };
 }
 
-/** Recognizes what a contract leaves of the stored form if it does not keep the response whole. */
+/** Recognizes a response that was not kept whole: at least two members of the stored form, or only a digest. */
 function isDamaged(stored: unknown): boolean {
   const names = typeof stored === 'object' && stored ? Object.keys(stored) : [];
   const known = names.filter((name) => name === 'version' || name === 'headers' || name === 'body');

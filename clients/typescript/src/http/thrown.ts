@@ -27,6 +27,7 @@ export function isRaisedSuccess(error: unknown): boolean {
 export function raisedStatus(error: unknown): number {
   const { status, statusCode, digest, init } = (error ?? {}) as Thrown;
   const next = typeof digest === 'string' && (NEXT_REDIRECT.exec(digest) ?? NEXT_CLIENT_ERROR.exec(digest));
+  // The status is group 2 of a redirect, or group 1 of a client error. NEXT_NOT_FOUND has no group.
   if (next) return Number(next[2] ?? next[1] ?? 404);
   const named = classify(error)?.httpStatus ?? statusCode ?? status ?? init?.status;
   return typeof named === 'number' ? named : 500;

@@ -26,8 +26,9 @@ export class Binding {
     isStrict = false,
   ) {
     this.state = transaction ? 'open' : 'committed';
-    // The application may use this name for something else. A program for an earlier release may have declared it for
-    // this client, as with Fastify's decorateRequest.
+    // `request.transaction` is set only if the name is free, because the application may use it for something else. A
+    // property that is declared but empty, as with Fastify's decorateRequest, is free only on a route without a mode: a
+    // program for an earlier release may have declared it for this client.
     const own = request.transaction;
     const isFree = own == null ? !(isStrict && 'transaction' in request) : own === request[BINDING]?.client;
     if (transaction && isFree) request.transaction = this.client = sharedClient(transaction, 'request');

@@ -126,6 +126,7 @@ function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<voi
     };
     const read = () => {
       while (request.readableLength) body.append(toBuffer(request, request.read() as Buffer | string));
+      // read(0) asks the stream for more data without consuming any.
       if (!isRead()) return void request.read(0);
       const encoding = request.readableEncoding ?? undefined;
       if (putBack && body.length) request.unshift(encoding ? body.view().toString(encoding) : body.view(), encoding);

@@ -41,6 +41,7 @@ export async function receiveNodeBody(request: IncomingMessage, maxBytes: number
   if (isDiscarded && /^multipart\//i.test(request.headers['content-type'] ?? '')) throw incompleteError();
   const limit = Math.min(isStreamed ? maxBytes : Number(length ?? 0), MAX_BUFFER);
   const isReceived = () => request.complete !== false || hasArrived(request) || request.readableLength >= limit;
+  // `readableFlowing` is null until other code starts to consume the stream, or pauses it.
   if (limit > maxBytes || isReceived() || request.readableFlowing !== null) return;
   await new Promise<void>((resolve, reject) => {
     const check = () => {

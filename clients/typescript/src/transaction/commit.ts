@@ -138,6 +138,7 @@ export class Handling<Request extends object> {
     if (rejection) throw rejection;
     if (run.cancelled && !isError(status)) throw unsupported(CANCELLED);
     const rule = ruleFor(status).transaction;
+    // `grace` is set only if the run has already decided to roll back.
     if (rule === 'rollback' || run.grace || (await this.isFailure(response))) return false;
     if (!isError(status)) {
       if (transaction.failure) throw transaction.failure;

@@ -106,8 +106,8 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   }
 
   /** Gives the queries that a failed handler has not awaited time to finish, since nothing may catch their errors. */
-  async settle(): Promise<void> {
-    if (!this.pending || this.cursorOwner) return;
+  async awaitQueries(): Promise<void> {
+    if (!this.pending || this.cursorSender) return;
     const finish = async () => {
       while (this.pending && this.isOpen) await this.queue.then(() => nextTurn());
     };
@@ -116,10 +116,10 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
 
   /** Rolls back the blocks that a failed handler has left open, and stops waiting for its clients. */
   async abandonClients(): Promise<void> {
-    await this.settle();
-    for (const owner of [...this.held].reverse()) this.release(owner, true);
-    for (const owner of this.blocks.open.keys()) this.enqueue(() => this.blocks.end(owner, false)).catch(ignore);
-    await this.settle();
+    await this.awaitQueries();
+    for (const sender of [...this.held].reverse()) this.release(sender, true);
+    for (const sender of this.blocks.open.keys()) this.enqueue(() => this.blocks.end(sender, false)).catch(ignore);
+    await this.awaitQueries();
   }
 
   /** Whether any write of the handler would be committed. Call it when the handler has finished its queries. */
@@ -129,6 +129,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     if (blocks.wrote || !isInDoubt || this.failure || this.pending || blocks.open.size) return blocks.wrote;
     try {
       const [row] = (await this.send(LOCKS)).rows as Row[];
+      // `changed` is meaningful only with the savepoint that `begin` creates for `keepsWrites`.
       return isTrue(column(row, 'locked')) && (isTrue(column(row, 'changed')) || !this.keepsWrites);
     } catch (error) {
       if (sqlstate(error) === IN_FAILED_TRANSACTION) return false;
@@ -138,7 +139,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
 
   /** Says what the handler has not finished, for the message of a timeout. */
   unfinished(): string | undefined {
-    if (this.cursorOwner) return 'a cursor was still open, which blocks all other queries of the request';
+    if (this.cursorSender) return 'a cursor was still open, which blocks all other queries of the request';
     if (this.blocks.open.size) return "the handler's transaction was still open";
     return this.held.size ? 'the handler had not released a client' : undefined;
   }
@@ -157,6 +158,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     } catch (error) {
       if (commit) throw error;
     } finally {
+      // Without `command`, the transaction may still be open. A true argument closes the connection.
       this.client.release(!command || this.mustClose || this.held.size > 0);
       this.close(command === 'COMMIT');
     }

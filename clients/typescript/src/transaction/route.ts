@@ -56,7 +56,10 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     };
   }
 
-  /** If this returns true, the adapter calls the handler directly instead of `serve`. Throws like `isCovered`. */
+  /**
+   * If this returns true, the adapter calls the handler directly instead of `serve`. Unless an outer adapter covers the
+   * request, it then makes `transactionOf` return the pool. Throws like `isCovered`.
+   */
   bypasses(exchange: Exchange<Request>): boolean {
     if (this.isCovered(exchange)) return true;
     if (this.mayApply(exchange)) return false;
@@ -100,6 +103,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     const steps: Step[] = [{ text: isolationLevel ? `BEGIN ISOLATION LEVEL ${isolationLevel}` : 'BEGIN' }];
     if (scopeSetting) {
       steps.push({ text: 'SELECT pg_catalog.set_config($1, $2, true)', values: [scopeSetting, scope!] });
+      // Position 0 precedes the handler's statements, so none of its rollbacks undoes this.
       transaction.blocks.settings.assign({ name: scopeSetting.toLowerCase(), value: scope, isLocal: true }, 0);
     }
     let row;

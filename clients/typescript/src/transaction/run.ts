@@ -47,7 +47,8 @@ export class Run {
   private readonly timer: NodeJS.Timeout;
   private idleTimer?: NodeJS.Timeout;
   private responded = false;
-  private settled = false;
+  /** Whether `response` has resolved or rejected. */
+  private hasEnded = false;
 
   constructor(
     readonly transaction: RequestTransaction,
@@ -68,12 +69,12 @@ export class Run {
 
   /** Whether the handler has neither responded nor failed. */
   get isUndecided(): boolean {
-    return !this.settled && !this.responded && !this.raised;
+    return !this.hasEnded && !this.responded && !this.raised;
   }
 
   /** Whether the transaction stays open until the application's code makes progress. */
   get isAwaited(): boolean {
-    return !this.settled && !this.grace && (!this.responded || this.transaction.isBusy);
+    return !this.hasEnded && !this.grace && (!this.responded || this.transaction.isBusy);
   }
 
   /** Calls application code. */
@@ -95,7 +96,7 @@ export class Run {
     const { rollbacks } = transaction.blocks;
     const finish = () => {
       this.retracted = transaction.blocks.rollbacks > rollbacks;
-      if (this.settle()) this.resolve(response);
+      if (this.markEnded()) this.resolve(response);
     };
     const drain = () => {
       if (!this.cancelled && !this.settings.rollsBack(response.status)) return transaction.drain(onWait);
@@ -117,16 +118,16 @@ export class Run {
    * called to make the framework respond to the error; otherwise `response` rejects.
    */
   raise(error: unknown, render?: () => void): boolean {
-    if (this.settled || this.raised) return false;
+    if (this.hasEnded || this.raised) return false;
     this.raised = true;
     if (!render || this.responded || !this.needsStatus(error)) {
-      this.grace ??= this.transaction.settle();
+      this.grace ??= this.transaction.awaitQueries();
       return this.abort(error);
     }
     this.transaction
       .abandonClients()
       .then(() => {
-        if (this.settled || this.responded) return void this.abort(error);
+        if (this.hasEnded || this.responded) return void this.abort(error);
         const mapped = problem(error, this.log);
         if (mapped) this.respond(mapped);
         else render();
@@ -147,7 +148,7 @@ export class Run {
   returned(wasAsync: boolean): void {
     const { transaction, settings } = this;
     // A function that returns no promise may be waiting for a slow callback, which earlier releases let finish.
-    if (this.settled || this.idleTimer || !(wasAsync || settings.isStrict)) return;
+    if (this.hasEnded || this.idleTimer || !(wasAsync || settings.isStrict)) return;
     if (!transaction.isOpen) return; // It has responded and finished its queries.
     let { activity } = transaction;
     let ticks = 0;
@@ -168,7 +169,7 @@ export class Run {
 
   /** Makes the request roll back. Returns false if it is too late. */
   abort(error: unknown): boolean {
-    if (!this.settle()) return false;
+    if (!this.markEnded()) return false;
     this.reject(error);
     return true;
   }
@@ -194,11 +195,11 @@ export class Run {
     this.abort(new ResponseNotStoredError(message));
   }
 
-  /** Marks the run as decided, and stops its timers. Returns false if it already was. */
-  private settle(): boolean {
-    if (this.settled) return false;
+  /** Marks the run as ended, and stops its timers. Returns false if it already was. */
+  private markEnded(): boolean {
+    if (this.hasEnded) return false;
     clearTimeout(this.timer);
     clearInterval(this.idleTimer);
-    return (this.settled = true);
+    return (this.hasEnded = true);
   }
 }

@@ -13,7 +13,7 @@ export async function substitute(
   const replacement = claim.substitute(status, headers ?? []);
   if (!replacement) return undefined;
   body?.cancel().catch(ignore);
-  await claim.finish(NO_RESPONSE, false);
+  await claim.finish(NO_RESPONSE, /* hasStopped */ false);
   return toResponse(replacement);
 }
 
@@ -88,7 +88,7 @@ class Pump {
   private async run(): Promise<void> {
     const { claim, copy, response } = this;
     const head = { status: response.status, headers: [...response.headers] };
-    // With a Content-Length, the client does not wait for the end of the stream.
+    // With a Content-Length, the client has its response after that many bytes, so the chunk that reaches it is held.
     const length = Number(response.headers.get('content-length') ?? Infinity);
     const held: Buffer[] = [];
     try {
@@ -108,7 +108,7 @@ class Pump {
       return this.output.error(error);
     }
     const { body } = copy;
-    this.whole = claim.finish({ ...head, body }, true).then(() => body);
+    this.whole = claim.finish({ ...head, body }, /* hasStopped */ true).then(() => body);
     this.onStall();
     await this.whole;
     for (const chunk of held) this.send(chunk);

@@ -11,7 +11,8 @@ use sha2::{Digest, Sha256};
 
 const MAX_DEPTH: usize = 200;
 
-/// Returns `None` if the body is not valid JSON or is nested too deeply. Its length must fit in 29 bits.
+/// Returns `None` if the body is not valid JSON or is nested too deeply. Its length must fit in 29 bits, because
+/// offsets have 32 bits, and escaping can make a name six times as long.
 pub(super) fn digest(body: &[u8]) -> Option<Sha256> {
     let text = str::from_utf8(body).ok()?;
     // The rest of this module relies on the validation.

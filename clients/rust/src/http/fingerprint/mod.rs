@@ -67,7 +67,8 @@ impl Fingerprint {
             body_digest(content_type.unwrap_or_default(), bytes)
         } else {
             let content_type = content_type.unwrap_or_default().to_owned();
-            // No transaction is open yet. Requests that wait for its locks could hold all of these threads.
+            // Waiting for Tokio's blocking pool is safe only because this request has no transaction yet. Otherwise,
+            // requests that wait for its locks could occupy every thread of that pool, which would be a deadlock.
             let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes)).await;
             computed.map_err(|it| Error::Unavailable(Detail::caused("a background computation was interrupted", it)))?
         };

@@ -32,7 +32,7 @@ export async function supervise<T>(
 ): Promise<T> {
   const { client, blocks } = transaction;
   const tx = sharedClient(transaction, 'callback');
-  let verified = 0;
+  let verified = 0; // How many of the callback's statements precede the package's latest one.
   const query: Query = (text, values) =>
     transaction.enqueue(async () => {
       if (blocks.open.size) throw transaction.fail(leftOpen());

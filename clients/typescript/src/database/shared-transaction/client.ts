@@ -14,11 +14,13 @@ export type ClientKind = 'held' | 'request' | 'callback';
 
 /** Returns a client whose queries run in the transaction. */
 export function sharedClient(transaction: SharedTransaction, kind: ClientKind): PoolClient {
-  const owner = {};
-  if (kind === 'held') transaction.hold(owner);
+  const sender = {}; // Only its identity matters: it distinguishes this client from the others.
+  if (kind === 'held') transaction.hold(sender);
+  // Once the transaction is closed, a query waits for the COMMIT and then runs on the pool. A held client's query and
+  // transaction control need one particular connection, so they still go to the transaction, which rejects them.
   const query = withCallback((statement, values) =>
     transaction.isOpen || kind === 'held' || parse(statement).some(isBoundary)
-      ? transaction.query(owner, statement, values)
+      ? transaction.query(sender, statement, values)
       : whenCommitted(transaction, () => transaction.pool.query(statement, values)),
   );
   return override<ClientBase>(transaction.client, {
@@ -28,11 +30,11 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
       // The BEGIN of a nested `once` or `consume` must become a savepoint, so their statements are sent separately.
       if (BATCH in cursor) return query(cursor.text);
       if (typeof args.at(-1) === 'function') cursor.callback ??= args.at(-1);
-      transaction.submit(owner, cursor);
+      transaction.submit(sender, cursor);
       return cursor;
     },
-    release: (destroy?: unknown) => transaction.release(owner, Boolean(destroy)),
-    getTransactionStatus: () => (kind === 'callback' || transaction.blocks.open.has(owner) ? 'T' : 'I'),
+    release: (destroy?: unknown) => transaction.release(sender, Boolean(destroy)),
+    getTransactionStatus: () => (kind === 'callback' || transaction.blocks.open.has(sender) ? 'T' : 'I'),
   }) as PoolClient;
 }
 

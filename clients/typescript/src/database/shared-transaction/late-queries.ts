@@ -10,6 +10,7 @@ const shared = globalThis as { [STATE]?: { logs: WeakMap<object, Log>; listener:
 const { logs, listener } = (shared[STATE] ??= { logs: new WeakMap(), listener: onRejection });
 
 const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ');
+/** Whether Node.js was started with a mode for unhandled rejections other than its default, `throw`. */
 const HAS_OWN_POLICY = /--unhandled[-_]rejections[= ](?!throw)/.test(FLAGS);
 
 /**

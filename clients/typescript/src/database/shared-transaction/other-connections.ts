@@ -15,6 +15,7 @@ export interface Watcher {
 
 type Method = (...args: unknown[]) => unknown;
 
+/** A quick filter, so that most reads are never split into tokens. */
 const MAY_WRITE = /\b(?:insert|update|delete|merge|truncate|copy)\b/i;
 
 const current = new AsyncLocalStorage<Watcher | undefined>();

@@ -1,17 +1,17 @@
 // Transactions that share a connection do not wait for each other's locks, and have no serialization failures.
 import { accessOf } from '../sql-text/access.js';
 
-/** The tables on which one of the handler's transactions relies. Its queries are read only if another overlaps it. */
+/** The tables on which one of the handler's transactions relies. Its queries are parsed only if another overlaps it. */
 export class TableUse {
   /** A table that another client has changed or locked, although it would have had to wait for this transaction. */
   conflict?: string;
 
-  private readonly unread = new Set<string>();
+  private readonly unparsed = new Set<string>();
   private readonly locked = new Set<string>();
   private readonly read = new Set<string>();
 
   add(text: string): void {
-    this.unread.add(text);
+    this.unparsed.add(text);
   }
 
   /**
@@ -21,12 +21,12 @@ export class TableUse {
   async compare(text: string, usesSnapshot: () => Promise<boolean>): Promise<void> {
     const { locks, writes, tables } = accessOf(text);
     if (!locks && !writes) return;
-    for (const own of this.unread) {
+    for (const own of this.unparsed) {
       const access = accessOf(own);
       for (const table of access.locks ? access.tables : []) this.locked.add(table);
       for (const table of access.reads) this.read.add(table);
     }
-    this.unread.clear();
+    this.unparsed.clear();
     if (locks) this.conflict ??= tables.find((table) => this.locked.has(table));
     const shared = tables.find((table) => this.read.has(table));
     if (shared && !this.conflict && (await usesSnapshot())) this.conflict = shared;
@@ -38,9 +38,10 @@ export class SessionLocks {
   private readonly taken = new Map<object, Set<string>>();
 
   /** Tracks a query's advisory lock or unlock. Returns false if another client holds the lock that this query takes. */
-  admit(client: object, text: string, values: unknown[] = []): boolean {
+  track(client: object, text: string, values: unknown[] = []): boolean {
     const call = /advisory_(un)?lock(?:_all)?\s*\(/i.exec(text);
     if (!call) return true;
+    // Any unlock counts as releasing all of the client's locks.
     if (call[1]) {
       this.release(client);
       return true;

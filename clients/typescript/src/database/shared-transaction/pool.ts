@@ -58,6 +58,7 @@ export function poolMethods(pool: Pool, find: () => SharedTransaction | undefine
   return {
     query: withCallback((statement, values) =>
       route(
+        // The transaction itself serves as the sender of all queries on the pool.
         (transaction) => transaction.query(transaction, statement, values),
         () => pool.query(statement, values),
       ),

@@ -14,7 +14,7 @@ export interface Connection {
   /** Reports that the transaction must not commit. Returns the first such error. */
   fail(error: Error): Error;
   /** Whether the handler has taken this client from the pool for its exclusive use. */
-  holds(owner: object): boolean;
+  holds(sender: object): boolean;
 }
 
 export interface BlockOptions {
@@ -39,7 +39,9 @@ interface Block {
   /** The positions of the savepoints that the handler itself has created. */
   inner?: Map<string, number>;
   tableUse?: TableUse;
+  /** The number of the block's latest statement, or 0 if it has none. */
   last: number;
+  /** The number of its first statement whose result shows a change. */
   firstWrite?: number;
   /** Whether COMMIT needs the server: to detect an error, or to reset a transaction mode. */
   mustVerify?: boolean;
@@ -50,14 +52,15 @@ interface Block {
 const SERIALIZATION_FAILURE = '40001';
 const WRITES = new Set(['INSERT', 'UPDATE', 'DELETE', 'MERGE']);
 const OTHER_CHANGES = new Set(['CREATE', 'ALTER', 'DROP', 'GRANT', 'REVOKE', 'REFRESH', 'NOTIFY']);
+/** Statements that can write without a command tag that shows it, including any that appears to call a function. */
 const OPAQUE = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 
 /** Builds the result of an emulated BEGIN, COMMIT or ROLLBACK. */
 const tag = (command: string): QueryResult => ({ command, rowCount: null, oid: 0, rows: [], fields: [] });
 
 /**
- * Emulates the handler's transaction blocks with savepoints on one connection. An owner stands for one of the handler's
- * clients. Calls must not overlap.
+ * Emulates the handler's transaction blocks with savepoints on one connection. A sender is an object whose identity
+ * stands for one of the handler's clients. Calls must not overlap.
  */
 export class Blocks {
   /** The number of statements that the handler has run, apart from BEGIN, COMMIT and ROLLBACK. */
@@ -94,58 +97,60 @@ export class Blocks {
   }
 
   /** Runs one query of a client. BEGIN, COMMIT and ROLLBACK open or end the client's block instead of being sent. */
-  async run(owner: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
+  async run(sender: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
     const commands = parse(statement, values);
     const [first] = commands;
-    if (!this.sessionLocks.admit(owner, textOf(statement), values ?? (statement as QueryConfig).values)) {
+    if (!this.sessionLocks.track(sender, textOf(statement), values ?? (statement as QueryConfig).values)) {
       throw this.connection.fail(overlapped(FUNCTION_LOCK));
     }
     if (commands.length === 1) {
-      if (first.kind === 'begin') return this.begin(owner, first.modes);
+      if (first.kind === 'begin') return this.begin(sender, first.modes);
       if (first.kind === 'commit' || first.kind === 'rollback')
-        return this.endByHandler(owner, first.kind === 'commit');
+        return this.endByHandler(sender, first.kind === 'commit');
     } else if (first.kind === 'begin' && !commands.slice(1).some(isBoundary)) {
       // The server only warns of this BEGIN, and applies its modes.
-      await this.begin(owner, '');
-      this.open.get(owner)!.mustVerify ||= first.modes !== '';
-      return this.execute(owner, this.open.get(owner), commands.slice(1), statement, values);
+      await this.begin(sender, '');
+      this.open.get(sender)!.mustVerify ||= first.modes !== '';
+      return this.execute(sender, this.open.get(sender), commands.slice(1), statement, values);
     }
-    const block = this.open.get(owner);
+    const block = this.open.get(sender);
     const isQuery = commands.every(({ kind }) => kind === 'query' || kind === 'set');
-    if (block || !this.options.isolate || !isQuery) return this.execute(owner, block, commands, statement, values);
+    if (block || !this.options.isolate || !isQuery) return this.execute(sender, block, commands, statement, values);
     // The query gets its own savepoint, so that its failure does not abort the transaction.
     const implicit: Block = { last: 0, isImplicit: true };
+    // The block is its own key, so that the sender does not appear to be in a transaction.
     this.open.set(implicit, implicit);
     try {
-      return await this.execute(owner, implicit, commands, statement, values);
+      return await this.execute(sender, implicit, commands, statement, values);
     } finally {
+      // `execute` sets `mustVerify` if the query has failed.
       await this.end(implicit, !implicit.mustVerify);
     }
   }
 
   /** Accounts for a cursor, whose results and errors are not visible here. */
-  async beforeCursor(owner: object, cursor: object): Promise<void> {
-    const block = this.open.get(owner);
+  async beforeCursor(sender: object, cursor: object): Promise<void> {
+    const block = this.open.get(sender);
     if (block) block.mustVerify = true;
     this.mayHaveWritten = true;
-    await this.admit(owner, block, parse(cursor), textOf(cursor));
+    await this.register(sender, block, parse(cursor), textOf(cursor));
   }
 
   /**
    * Ends the client's block. A commit only records its statements as committed; a rollback returns to its savepoint.
    */
-  async end(owner: object, commit: boolean): Promise<QueryResult> {
-    const block = this.open.get(owner);
+  async end(sender: object, commit: boolean): Promise<QueryResult> {
+    const block = this.open.get(sender);
     if (!block) return tag(commit ? 'COMMIT' : 'ROLLBACK');
-    this.open.delete(owner);
+    this.open.delete(sender);
     // As on the server, COMMIT of a failed block rolls it back.
-    if (commit && !(block.mustVerify && (await this.isAborted()))) {
+    if (commit && !(block.mustVerify && (await this.probeAborted()))) {
       this.lastCommitted = Math.max(this.lastCommitted, block.last);
       this.wrote ||= block.firstWrite !== undefined;
       return tag('COMMIT');
     }
     this.rollbacks++;
-    if (block.savepoint && this.mayUndo(block, block.savepoint.position)) {
+    if (block.savepoint && this.allowUndoOrFail(block, block.savepoint.position)) {
       await this.connection.send(`ROLLBACK TO ${block.savepoint.name}`);
       this.unused = { name: block.savepoint.name, position: this.count };
       this.settings.undo(block.savepoint.position);
@@ -155,37 +160,38 @@ export class Blocks {
   }
 
   /** Accounts for a client that the handler has released. A destroyed client's settings must reach no other. */
-  release(owner: object, isDestroyed: boolean): void {
-    this.sessionLocks.release(owner);
-    if (!isDestroyed) this.settings.release(owner);
+  release(sender: object, isDestroyed: boolean): void {
+    this.sessionLocks.release(sender);
+    if (!isDestroyed) this.settings.release(sender);
   }
 
   /** Handles the handler's COMMIT or ROLLBACK. A ROLLBACK that is meant for the key's transaction fails the request. */
-  private endByHandler(owner: object, commit: boolean): Promise<QueryResult> {
-    // This ROLLBACK is meant for the whole transaction. It succeeds, so that it does not hide the error that caused it.
-    const isWhole = !this.open.has(owner) && !this.connection.holds(owner) && !this.options.autocommits;
+  private endByHandler(sender: object, commit: boolean): Promise<QueryResult> {
+    // A sender with no block, on a client that it was given inside the key's transaction, means to roll back that whole
+    // transaction. The ROLLBACK still reports success, so that it does not hide the error that caused it.
+    const isWhole = !this.open.has(sender) && !this.connection.holds(sender) && !this.options.autocommits;
     if (isWhole && !commit) this.connection.fail(endedTransaction());
-    return this.end(owner, commit);
+    return this.end(sender, commit);
   }
 
   /** Opens a block for the client. `modes` is the rest of the BEGIN statement, such as READ ONLY. */
-  private async begin(owner: object, modes: string): Promise<QueryResult> {
+  private async begin(sender: object, modes: string): Promise<QueryResult> {
     // Parallel transactions on one client cannot be told apart.
-    if (this.open.has(owner) && !this.connection.holds(owner)) throw this.connection.fail(nestedBegin());
-    const block = this.open.get(owner) ?? { last: 0 };
+    if (this.open.has(sender) && !this.connection.holds(sender)) throw this.connection.fail(nestedBegin());
+    const block = this.open.get(sender) ?? { last: 0 };
     if (modes) {
       block.savepoint ??= await this.savepoint();
       // The server rejects an isolation level other than the transaction's.
       await this.connection.send(`SET TRANSACTION ${modes}`);
       block.mustVerify = true;
     }
-    this.open.set(owner, block);
+    this.open.set(sender, block);
     return tag('BEGIN');
   }
 
   /** Checks and sends a query, and records from its command tags whether it has written or ended the transaction. */
   private async execute(
-    owner: object,
+    sender: object,
     block: Block | undefined,
     commands: Command[],
     statement: Statement,
@@ -194,7 +200,7 @@ export class Blocks {
     const text = textOf(statement);
     let result: QueryResult;
     try {
-      await this.admit(owner, block, commands, text);
+      await this.register(sender, block, commands, text);
       result = await this.connection.send(statement, values);
     } catch (error) {
       if (block) block.mustVerify = true;
@@ -214,14 +220,20 @@ export class Blocks {
     return result;
   }
 
-  /** Numbers the statements of a query. Throws if the query would not behave as it does on its own connection. */
-  private async admit(owner: object, block: Block | undefined, commands: Command[], text: string): Promise<void> {
+  /**
+   * Prepares for sending a query: creates the block's savepoint if it has none, which may send SAVEPOINT, numbers the
+   * statements, and records their tables, settings and savepoints. Fails the transaction and throws if the query would
+   * not behave as it does on its own connection.
+   */
+  private async register(sender: object, block: Block | undefined, commands: Command[], text: string): Promise<void> {
     if (commands.some(isBoundary)) throw this.connection.fail(endedTransaction());
     if (block) block.savepoint ??= await this.savepoint();
-    if (this.open.size && commands.some(({ kind }) => kind === 'query')) await this.checkOverlap(block, text);
+    if (this.open.size && commands.some(({ kind }) => kind === 'query')) await this.trackOverlap(block, text);
     const isExplicit = block && !block.isImplicit;
+    // These two identify what a local and a session setting should end with; undefined means that it should last. With
+    // `autocommits`, a query outside a block is its own transaction, so it gets a new object that no other query has.
     const transaction = isExplicit ? block : this.options.autocommits ? {} : undefined;
-    const session = this.connection.holds(owner) ? owner : undefined;
+    const session = this.connection.holds(sender) ? sender : undefined;
     for (const command of commands) {
       if (block) block.last = ++this.count;
       else this.lastCommitted = ++this.count;
@@ -229,7 +241,7 @@ export class Blocks {
         for (const each of command.assignments) {
           this.settings.assign(each, this.count, each.isLocal ? transaction : session);
         }
-        const leaked = command.kind === 'query' && this.settings.leakedInto(owner, transaction);
+        const leaked = command.kind === 'query' && this.settings.leakedInto(sender, transaction);
         if (leaked) throw this.connection.fail(leakedSetting(leaked));
       } else {
         this.noteSavepoint(block, command);
@@ -237,8 +249,11 @@ export class Blocks {
     }
   }
 
-  /** Compares a query with the other open blocks. Throws if its own block already conflicts with another client. */
-  private async checkOverlap(block: Block | undefined, text: string): Promise<void> {
+  /**
+   * Records a query in its block, and marks the other open blocks with which it conflicts. Fails the transaction and
+   * throws if its own block was marked earlier.
+   */
+  private async trackOverlap(block: Block | undefined, text: string): Promise<void> {
     if (block?.tableUse?.conflict) throw this.connection.fail(overlapped(block.tableUse.conflict));
     for (const other of this.open.values()) {
       if (other !== block) await other.tableUse?.compare(text, () => this.usesSnapshot());
@@ -254,15 +269,15 @@ export class Blocks {
     if (command.kind !== 'rollback to') return;
     const position = savepoints.get(command.name);
     if (position !== undefined) this.settings.undo(position);
-    if (!block || !this.mayUndo(block, position ?? 0)) return;
+    if (!block || !this.allowUndoOrFail(block, position ?? 0)) return;
     if ((block.firstWrite ?? 0) > (position ?? 0)) block.firstWrite = undefined;
   }
 
   /**
-   * Whether a rollback to `position` would undo only this block's statements. Fails the transaction if any statement
-   * after the position belongs to another client or is already committed.
+   * Returns true if a rollback to `position` would undo only this block's statements. If a later statement belongs to
+   * another client or is already committed, fails the transaction and returns false.
    */
-  private mayUndo(block: Block, position: number): boolean {
+  private allowUndoOrFail(block: Block, position: number): boolean {
     const others = [...this.open.values()].filter((other) => other !== block);
     if (this.lastCommitted <= position && others.every((other) => other.last <= position)) return true;
     this.connection.fail(undoesOthers());
@@ -301,7 +316,7 @@ export class Blocks {
   }
 
   /** Tests whether the transaction is aborted by creating a savepoint, which the next block can reuse. */
-  private async isAborted(): Promise<boolean> {
+  private async probeAborted(): Promise<boolean> {
     try {
       this.unused = await this.savepoint();
       return false;

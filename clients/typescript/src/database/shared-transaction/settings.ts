@@ -5,8 +5,9 @@ import type { Assignment } from '../sql-text/commands.js';
 
 interface Change {
   position: number;
+  /** Undefined if only the server can compute it, and '' for the setting's default. */
   value?: string;
-  /** The handler's transaction or client with which the value should end. */
+  /** The handler's transaction or client with which the value should end. Without one, it is meant for all queries. */
   holder?: object;
   isLocal: boolean;
 }
@@ -19,6 +20,7 @@ const DECIDE_ACCESS = new Set([
   'row_security',
   'session_replication_role',
 ]);
+/** The prefixes of extensions' settings that do not count as deciding access. */
 const TUNING = /^((pg_)?idempotency|auto_explain|hnsw|ivfflat|pg_hint_plan|pg_trgm)\./;
 
 /**
@@ -60,13 +62,19 @@ export class Settings {
     }
   }
 
-  /** Returns a setting whose value a query of this client and transaction would get from another. */
+  /**
+   * Returns the name of a setting whose value a query of this client and block would get from another client or block.
+   * A change is intended for the query if its client or block holds it, or if it has no holder.
+   */
   leakedInto(client: object, block?: object): string | undefined {
-    const isOwn = ({ holder }: Change) => !holder || holder === client || holder === block;
+    const isIntended = ({ holder }: Change) => !holder || holder === client || holder === block;
     for (const [name, changes] of this.changes) {
       const actual = changes.at(-1);
-      if (!actual || isOwn(actual) || !decidesAccess(name)) continue;
-      if (actual.value === undefined || actual.value !== (changes.findLast(isOwn) ?? { value: '' }).value) return name;
+      if (!actual || isIntended(actual) || !decidesAccess(name)) continue;
+      // Another holder's value is harmless if it equals the intended one, which is the default ('') if none was set. A
+      // computed value (undefined) cannot be compared, so it counts as different.
+      const intended = changes.findLast(isIntended) ?? { value: '' };
+      if (actual.value === undefined || actual.value !== intended.value) return name;
     }
   }
 

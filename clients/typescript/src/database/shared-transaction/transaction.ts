@@ -31,11 +31,13 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   /** Whether `sendAll` needs only one round trip. */
   sendsBatches: boolean;
 
+  /** The number of queries that are queued or running. */
   protected pending = 0;
   protected onChange?: () => void;
   /** The clients that the handler has taken from the pool and not released. */
   protected readonly held = new Set<object>();
-  protected cursorOwner?: object;
+  /** The client whose cursor occupies the connection, if any. */
+  protected cursorSender?: object;
   /** Set if the package's calls are named prepared statements. */
   protected prepared?: Set<string>;
 
@@ -60,16 +62,17 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     return this.pending > 0;
   }
 
-  query(owner: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
-    return this.enqueue(() => this.blocks.run(owner, statement, values));
+  /** Queues a query of the handler. `sender` identifies the client on which the handler has sent it. */
+  query(sender: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
+    return this.enqueue(() => this.blocks.run(sender, statement, values));
   }
 
   /** Starts a cursor or a stream, which occupies the connection until it is exhausted or closed. */
-  submit(owner: object, cursor: Submittable & { handleError?: (error: unknown) => void }): void {
+  submit(sender: object, cursor: Submittable & { handleError?: (error: unknown) => void }): void {
     if (!this.isOpen || this.failure) throw this.closedError();
     this.enqueue(async () => {
-      await this.blocks.beforeCursor(owner, cursor);
-      this.cursorOwner = owner;
+      await this.blocks.beforeCursor(sender, cursor);
+      this.cursorSender = sender;
       await new Promise<void>((resolve) => {
         const done = () => {
           this.client.off('drain', done).off('end', done);
@@ -78,24 +81,24 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
         this.client.on('drain', done).on('end', done);
         unwatched(() => this.clientQuery(cursor));
       });
-      this.cursorOwner = undefined;
+      this.cursorSender = undefined;
     }).catch((error: unknown) => cursor.handleError?.(error));
   }
 
-  hold(owner: object): void {
-    this.held.add(owner);
+  hold(sender: object): void {
+    this.held.add(sender);
   }
 
-  holds(owner: object): boolean {
-    return this.held.has(owner);
+  holds(sender: object): boolean {
+    return this.held.has(sender);
   }
 
   /** Discards the client's unfinished block. With `destroy`, the connection does not return to the pool. */
-  release(owner: object, destroy: boolean): void {
-    if (!this.held.delete(owner)) return;
+  release(sender: object, destroy: boolean): void {
+    if (!this.held.delete(sender)) return;
     this.mustClose ||= destroy;
     this.activity++;
-    if (destroy && this.cursorOwner === owner) {
+    if (destroy && this.cursorSender === sender) {
       this.fail(
         new ResponseNotStoredError(
           withEntry('the handler destroyed a client that had an open cursor', 'a-response-is-not-stored'),
@@ -103,11 +106,11 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
       );
     }
     const discard = () => {
-      this.blocks.release(owner, destroy);
-      return this.blocks.end(owner, false);
+      this.blocks.release(sender, destroy);
+      return this.blocks.end(sender, false);
     };
-    if (this.pending || this.blocks.open.has(owner)) this.enqueue(discard).catch(ignore);
-    else this.blocks.release(owner, destroy);
+    if (this.pending || this.blocks.open.has(sender)) this.enqueue(discard).catch(ignore);
+    else this.blocks.release(sender, destroy);
     // The handler may take another client as soon as its current function has returned.
     if (this.onChange) inNextTurn(this.onChange);
   }

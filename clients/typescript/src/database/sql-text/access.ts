@@ -15,7 +15,10 @@ export interface Access {
 /** Stands for every lock that a function such as pg_advisory_xact_lock takes. */
 export const FUNCTION_LOCK = 'an advisory lock';
 const BEFORE_TABLE = new Set(['from', 'join', 'using', 'into', 'update', 'lock', 'truncate']);
-/** Elsewhere, the word is a name, or part of a constraint, trigger or privilege. */
+/**
+ * UPDATE is a command at the start of a statement or after one of these tokens, as in WITH or EXPLAIN. Elsewhere, the
+ * word is a name, or part of a constraint, trigger or privilege.
+ */
 const BEFORE_UPDATE = new Set(['(', ')', 'analyze', 'verbose']);
 const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'order', 'limit', 'for', 'returning']);
 
@@ -23,7 +26,7 @@ const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'orde
 export function accessOf(text: string): Access {
   const access: Access = { writes: false, locks: false, tables: [], reads: [] };
   for (const tokens of tokenize(text)) {
-    let clause = '';
+    let clause = ''; // The keyword that began the current list of tables, or '' outside such a list.
     /** Records the table name that starts at this token, without TABLE, ONLY and its schema. */
     const addTableAt = (index: number) => {
       while (tokens[index] === 'table' || tokens[index] === 'only') index++;
@@ -34,11 +37,12 @@ export function accessOf(text: string): Access {
     };
     for (const [index, token] of tokens.entries()) {
       const [previous, next] = [tokens[index - 1], tokens[index + 1]];
-      if (previous === '.' && next !== '(') continue;
+      if (previous === '.' && next !== '(') continue; // A qualified name is no keyword, but may be a function.
       if ((token === 'update' || token === 'share') && ['for', 'key', 'do'].includes(previous)) {
         // FOR UPDATE, FOR SHARE, their KEY variants, or ON CONFLICT DO UPDATE.
         access.locks = true;
       } else if (next === '(' && /(^|_)lock(_|$)/.test(token)) {
+        // A function with the word "lock" in its name, such as pg_advisory_xact_lock.
         access.locks = true;
         access.tables.push(FUNCTION_LOCK);
       } else if (token === 'lock' || token === 'truncate' || token === 'copy') {

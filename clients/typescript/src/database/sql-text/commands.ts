@@ -20,7 +20,8 @@ export type Command =
   | { kind: 'set' | 'query'; assignments: Assignment[] };
 
 const QUERY: Command[] = [{ kind: 'query', assignments: [] }];
-// Most queries do not match, and so are never split into tokens.
+// Matches a query that starts with a relevant keyword or a comment, has several statements, or names set_config. Most
+// queries do not match, and so are never split into tokens.
 const NOTABLE =
   /^\s*(?:begin|start|commit|end|rollback|abort|prepare|savepoint|release|(?:re)?set|\/\*|--)|;\s*\S|set_config/i;
 const ALIASES: Record<string, string> = { authorization: 'session_authorization', schema: 'search_path' };
@@ -52,15 +53,19 @@ function control(tokens: string[]): Command | undefined {
   switch (verb) {
     case 'begin':
     case 'start':
+      // The modes are later inserted into SET TRANSACTION, so they may contain only keywords and commas. Any other
+      // BEGIN is a syntax error, so it can be sent as an ordinary query, which the server rejects.
       return rest.every((token) => /^([a-z]+|,)$/.test(token)) ? { kind: 'begin', modes: rest.join(' ') } : undefined;
     case 'commit':
     case 'end':
     case 'rollback':
     case 'abort':
       if (rest[0] === 'to') return { kind: 'rollback to', name };
+      // A savepoint does not emulate AND CHAIN or PREPARED. AND NO CHAIN only states the default.
       if (rest.length && rest.join(' ') !== 'and no chain') return { kind: 'ends' };
       return { kind: verb === 'commit' || verb === 'end' ? 'commit' : 'rollback' };
     case 'prepare':
+      // PREPARE TRANSACTION takes one string. With more tokens, "transaction" is the name of a prepared statement.
       return second === 'transaction' && rest.length === 1 ? { kind: 'ends' } : undefined;
     case 'savepoint':
       return { kind: verb, name };
@@ -72,6 +77,7 @@ function control(tokens: string[]): Command | undefined {
 /** Parses SET or RESET. Returns undefined for any other statement. */
 function set([verb, ...tokens]: string[]): Command | undefined {
   if (verb !== 'set' && verb !== 'reset') return undefined;
+  // Before a dot, "local" or "session" is the prefix of a custom setting's name.
   const isLocal = tokens[0] === 'local' && tokens[1] !== '.';
   while ((tokens[0] === 'local' || tokens[0] === 'session') && tokens[1] !== '.') tokens.shift();
   let name = unquote(tokens.shift() ?? '');
@@ -91,6 +97,7 @@ function query(tokens: string[], parameters: unknown[]): Command {
       continue;
     }
     const [name, value, isLocal] = argumentsAt(tokens, index + 2).map((argument) => constant(argument, parameters));
+    // The change counts as local unless the third argument is recognizably false.
     assignments.push({ name: name?.toLowerCase(), value, isLocal: !/^(f|false|off|no|0)$/i.test(isLocal ?? '') });
     index++;
   }
@@ -112,7 +119,7 @@ function argumentsAt(tokens: string[], start: number): string[][] {
   return list;
 }
 
-/** Returns the value of a literal or a parameter, which may have a cast. */
+/** Returns the value of a string, a boolean or a parameter, which may have casts. Otherwise returns undefined. */
 function constant([token = '', ...rest]: string[], parameters: unknown[]): string | undefined {
   if (!/^(::\w+)*$/.test(rest.join(''))) return undefined;
   if (/^('|true$|false$)/.test(token)) return unquote(token);

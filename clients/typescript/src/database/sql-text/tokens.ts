@@ -3,13 +3,13 @@
 const WORD = String.raw`[a-z_\x80-\uffff][\w\x80-\uffff]*`;
 const TOKEN = new RegExp(
   [
-    String.raw`(\s+|--[^\n\r]*)`,
-    String.raw`/\*`,
-    `e'`,
-    String.raw`\$(?:${WORD})?\$`,
-    String.raw`\$?\d+`,
-    String.raw`${WORD}[\w$\x80-\uffff]*`,
-    '[^]',
+    String.raw`(\s+|--[^\n\r]*)`, // White space or a line comment; the only capturing group.
+    String.raw`/\*`, // The start of a block comment.
+    `e'`, // The start of a string with backslash escapes.
+    String.raw`\$(?:${WORD})?\$`, // A dollar quote: $$ or $tag$.
+    String.raw`\$?\d+`, // Digits, or a parameter.
+    String.raw`${WORD}[\w$\x80-\uffff]*`, // A keyword or an unquoted identifier.
+    '[^]', // Any other character, including an opening quote.
   ].join('|'),
   'iy',
 );
@@ -27,6 +27,7 @@ export function tokenize(text: string): string[][] {
     if (match === '/*') {
       index = endOfComment(text, index);
     } else if (/^\$.*\$$/.test(match)) {
+      // A dollar-quoted string, which ends at the same delimiter.
       const end = text.indexOf(match, index);
       tokens.push(`'${text.slice(index, end < 0 ? undefined : end)}'`);
       index = end < 0 ? text.length : end + match.length;
@@ -39,6 +40,7 @@ export function tokenize(text: string): string[][] {
       tokens = [];
     } else {
       const word = match.toLowerCase();
+      // CREATE ... BEGIN ATOMIC opens a function's body. Inside it, each CASE has an END too.
       if (depth ? word === 'case' : word === 'atomic' && tokens[0] === 'create' && tokens.at(-1) === 'begin') depth++;
       else if (depth && word === 'end') depth--;
       tokens.push(word);

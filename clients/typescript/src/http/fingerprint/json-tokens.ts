@@ -14,7 +14,7 @@ for (const [letter, character] of ['""', '\\\\', 'b\b', 'f\f', 'n\n', 'r\r', 't\
   Buffer.from(pair),
 )) {
   UNESCAPED[letter] = character;
-  if (character !== 0x2f) ESCAPED[character] = letter;
+  if (character !== 0x2f) ESCAPED[character] = letter; // A slash is written without an escape.
 }
 
 export class JsonTokens {
@@ -55,10 +55,11 @@ export class JsonTokens {
         this.output[this.length++] = QUOTE;
         return 'finished';
       }
+      // An unescaped control character (below 0x20) is invalid, and a byte from 0x80 starts a multibyte character.
       const unit = byte === BACKSLASH ? this.readEscape() : byte < 0x20 ? -1 : byte < 0x80 ? byte : this.readUtf8(byte);
       if (unit < 0) return 'invalid';
       if (unit > 0xffff) {
-        // A surrogate pair.
+        // A surrogate pair. The high one is 0xd800 + ((unit - 0x10000) >> 10), here with its constants combined.
         this.writeUnit(0xd7c0 + (unit >> 10));
         this.writeUnit(0xdc00 + (unit & 0x3ff));
       } else {

@@ -27,7 +27,10 @@ export function* jsonDigest(body: Buffer): Steps<string | undefined> {
 /** Upper bounds: strings can contain the counted characters too. */
 type Sizes = Record<'text' | 'colons' | 'braces' | 'brackets', number>;
 
-/** Adds a range of the body to the sizes of the buffers. A character after "~" grows when it is escaped. */
+/**
+ * Adds a range of the body to the sizes of the buffers. A character after "~" becomes one or two escapes of 6 bytes. So
+ * DEL (0x7f) grows by 5, a character of four bytes (first byte from 0xf0) by 8, and any other by at most 4.
+ */
 function measure(body: Buffer, start: number, end: number, sizes: Sizes): void {
   for (let index = start; index < end; index++) {
     const byte = body[index];
@@ -42,8 +45,9 @@ function measure(body: Buffer, start: number, end: number, sizes: Sizes): void {
 class Document {
   private readonly tokens: JsonTokens;
   private readonly text: Buffer;
-  /** For each segment: its position in the text, and the segment that follows it in canonical order. */
+  /** For each segment, its position in the text. */
   private readonly starts: Uint32Array;
+  /** For each segment, the one that follows it in canonical order, or 0 for the next one in the text. */
   private readonly links: Uint32Array;
   private segments = 1;
   /** The first segments of the members of all open objects. */
@@ -175,6 +179,7 @@ class Document {
   /** Compares the names bytewise, including their closing quotes. */
   private readonly compareNames = (a: number, b: number): number => {
     const { text, starts, members } = this;
+    // A name starts after its segment's brace or comma, and the opening quote.
     const left = starts[members[a]] + 2;
     const right = starts[members[b]] + 2;
     for (let offset = 0, isEscaped = false; ; offset++) {

@@ -67,6 +67,7 @@ export class RangeHash {
       return start;
     }
     const stop = Math.min(end, start + buffer.length - this.length);
+    // Buffer.copy has a fixed cost, so it is used only for a long range.
     if (stop - start > 64) this.length += bytes.copy(buffer, this.length, start, stop);
     else for (let index = start; index < stop; index++) buffer[this.length++] = bytes[index];
     return stop;

@@ -9,6 +9,7 @@ import type { Client } from './response-tap.js';
  * and middleware would roll back its transaction while the handler runs.
  */
 export class EndEvents implements Client {
+  /** Whether the client has disconnected. */
   isGone = false;
   /** Called before a hidden disconnect is reported for an incomplete response. */
   onGiveUp: () => void = ignore;

@@ -58,6 +58,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     }
     const tap = tapOf(response) ?? new Tap(response);
     if (admission instanceof Claim) {
+      // The last argument is set only for Fastify, whose reply has `raw`.
       const run = new Run(admission, tap, events, response, reply.raw && reply);
       void run.ended().then(releaseBody);
       return handler.start(run);

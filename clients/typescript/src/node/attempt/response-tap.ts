@@ -126,7 +126,7 @@ export class Tap {
     const { response } = this;
     recording.isDiscarded = true;
     this.layer = {
-      // Without backpressure, an endless stream would block the process.
+      // Returns false, and emits `drain` later. Without backpressure, an endless stream would block the process.
       write: (...args) => (inNextTurn(() => response.emit('drain')), !skipWrite(args)),
       end: (...args) => (skipWrite(args), markEnded(response), response),
     };
@@ -156,6 +156,7 @@ export class Tap {
   private write(recording: Recording, args: unknown[]): unknown {
     const { response, original } = this;
     const { copy, client, held } = recording;
+    // A write after `end` must also follow the real `end`, which is held. It returns false.
     if (recording.hasEnded) return !held.push(() => original.write(...args));
     const chunk = toBuffer(args);
     if (!chunk) return original.write(...args); // Throws.
@@ -164,7 +165,8 @@ export class Tap {
     if (client.isGone && !copy.body) client.giveUp();
     copy.append(chunk);
     if (client.isGone) return skipWrite(args);
-    // With a Content-Length, the client does not wait for the end of the response.
+    // With a Content-Length, the client has its response after that many bytes, so the chunk that reaches it is held.
+    // Without one, the length is NaN, which no size reaches.
     const length = recording.head?.headers.find(([name]) => name === 'content-length')?.[1];
     if (!(copy.size >= Number(length))) return original.write(...args);
     held.push(() => original.write(chunk));

@@ -132,6 +132,7 @@ export class Run {
   /** Infers from the asynchronous context who is writing. A timer that is older than the handler is a middleware's. */
   private findOrigin(): Origin {
     if (this.handedOver || context.getStore() === this.startId) return 'handler';
+    // Node.js does not export the class of its timers, so they are recognized by a method.
     const isTimer = 'refresh' in executionAsyncResource();
     return isTimer && executionAsyncId() < this.startId ? 'middleware' : 'uncertain';
   }
@@ -139,6 +140,7 @@ export class Run {
   /** Waits until the response is complete or has failed, records the outcome, and sends the bytes that were held. */
   private async supervise(): Promise<void> {
     const outcome = await this.tap.record(this.claim, this.events);
+    // A string is the reason why there is no response to store. Its branches determine whether the handler has stopped.
     if (typeof outcome !== 'string') await this.recordResponse(outcome);
     else if (this.claim.replacedStatus) await this.claim.finish(outcome, false);
     // Abandoning a stream does not stop the code that writes to it.
@@ -165,7 +167,8 @@ export class Run {
     }
     const hasOutlived = !this.hasReturned;
     const isCertain = this.origin === 'handler';
-    // A handler that has not sent the response continues, or fails when it tries to send its own.
+    // A response of uncertain origin counts as the handler's only if the handler has ended with it, without an error.
+    // If middleware had sent it, the handler would still be running, or would have failed when it tried to respond.
     const isOwn = isCertain || (this.origin !== 'middleware' && !hasOutlived && this.handedOver !== 'error');
     const recorded = this.returned.then(() => {
       // A handler that responds inside its transaction fails afterward if the commit does.

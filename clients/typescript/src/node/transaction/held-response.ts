@@ -30,6 +30,7 @@ export class HeldResponse {
   readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
   private outerListeners: unknown[] = [];
+  /** The response's own methods. Set only while the response is being buffered. */
   private original?: Methods;
   /** The handler's response, and the outer headers that it has removed. */
   private captured?: { response: HttpResponse; removed: string[] };
@@ -141,6 +142,7 @@ export class HeldResponse {
     if (response.headersSent) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
     for (const [name, value] of toGroups(headers)) if (!isStreamHeader(name)) response.setHeader(name, value);
+    // A response to HEAD may omit its body, whose length is then not 0.
     if (hasLength(status) && (body.length > 0 || response.req.method !== 'HEAD'))
       response.setHeader('content-length', body.length);
     if (statusMessage) response.writeHead(status, statusMessage);
