@@ -263,6 +263,7 @@ def is_lost(error: BaseException) -> bool:
     if name == "InternalClientError" or (name == "InterfaceError" and "closed" in str(error)):
         return True
     code = sqlstate(error)
+    # The codes are a connection failure, a shutdown or terminated session, and the idle-in-transaction timeout.
     return isinstance(classify(error), UnavailableError) and (not code or code.startswith(("08", "57P", "25P03")))
 
 
@@ -270,6 +271,7 @@ def differing_paths(detail: str) -> list[str]:
     """Returns the paths in the DETAIL of a mismatch, whose format docs/reference-errors.md defines."""
     # This wording is frozen, because released packages parse it.
     paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")
+    # A name can contain a comma, so this splits only before a slash or an ellipsis.
     return re.split(r", (?=/|…|\.\.\.)", paths) if paths else []
 
 

@@ -44,7 +44,7 @@ class EngineSource:
     def blocking_store(self) -> BlockingStore:
         if self._borrows:
             return BlockingStore(self._borrow)
-        pool = Pool.of(self._engine.pool, None, True, self._close_on_dispose)
+        pool = Pool.of(self._engine.pool, None, keeps_idle=True, created=self._close_on_dispose)
         return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
 
     def loop_store(self) -> LoopStore:

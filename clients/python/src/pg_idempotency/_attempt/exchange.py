@@ -33,6 +33,7 @@ class RouteAttempt:
     """Counts the runs for this key, from 1."""
     key: str = field(default="", kw_only=True)
     """The client's key, as the database stores it in `request_key`."""
+    # The default, bool(), returns False.
     _has_lost_lease: Callable[[], bool] = field(default=bool, repr=False)
     _may_have_acted: bool = field(default=False, repr=False)
     _is_not_performed: bool = field(default=False, init=False, repr=False)
@@ -142,7 +143,7 @@ class Exchange:
                 report.note_error(error)
                 raise self.replace(final_unknown()) from None
             if row[0] != "acquired":
-                if row[2] is None:
+                if row[2] is None:  # The column `response`.
                     raise GoneError("the response for this idempotency key is no longer stored")
                 if route.durable_replays:
                     await store.call(AWAIT_DURABILITY)
@@ -184,6 +185,7 @@ class Exchange:
         with self._lock:
             if not self._has_started:
                 self.replacement = response
+        # Before the claim there is no route, and the class provides the default limit.
         return Skipped(placeholder(response, (self.route or Route).max_response_bytes))
 
     @property
@@ -307,6 +309,7 @@ class Exchange:
         if self.attempt._is_not_performed and not self._has_acted:
             return Ending("not performed", is_free=True)
         capture = self.capture
+        # The last case is a body that is shorter than its Content-Length.
         if self._fault or not capture or (capture.length and not capture.is_full):
             return Ending(self._fault or "no complete response")
         status, note = capture.status, f"status {capture.status}"

@@ -23,6 +23,7 @@ HOLD_SECONDS = 10.0
 """How long the end of a response waits for a database that does not respond."""
 # The cast fails after the function has run, which rolls the statement back without an explicit transaction.
 _ROLL_BACK, _INVALID_TEXT = "('expected rollback of a trial: ' || state)::integer", "22P02"
+# Maps the result of giving up a run to its outcome for `on_outcome`. Any other result means "unknown".
 _WITHOUT_RESULT: dict[str | None, OutcomeName] = {"freed": "freed", "released": "failed"}
 _recording: set["Keeper"] = set()
 
@@ -33,6 +34,7 @@ class Ending(NamedTuple):
     note: str
     result: Result | None = None
     status: int = 0
+    """The handler's status. It is set only together with `result`."""
     is_free: bool = False
     is_unknown: bool = False
     """Even a repeatable operation must not run again."""
@@ -81,12 +83,12 @@ class Keeper:
 
         After a timeout it stops early and sets `_has_stopped`, so that `end` starts the recording itself.
         """
-        is_owner = True
+        holds_lease = True
         while not await self._ended.wait(min(self._lease.renewal_interval, self.deadline - time.monotonic())):
             if time.monotonic() >= self.deadline:
                 await self._time_out()
                 break
-            is_owner = is_owner and await self._renew()
+            holds_lease = holds_lease and await self._renew()
         with self._lock:
             self._has_stopped = self._ending is None
         if not self._has_stopped:

@@ -41,18 +41,22 @@ class _Pool:
         self._idle: deque[tuple[Link, float]] = deque()
 
     @classmethod
-    def of(cls, owner: object, settings: Hashable, keeps_idle: bool, created: Callable[[Self], object] = id) -> Self:
-        """Returns this process's pool, which is closed with `owner`. A forked child never uses inherited sockets."""
-        pools, key = _pools.setdefault(owner, {}), (cls.__name__, os.getpid(), settings)
+    def of(cls, parent: object, settings: Hashable, keeps_idle: bool, created: Callable[[Self], object] = id) -> Self:
+        """Returns this process's pool for `settings`. A forked child never uses inherited sockets.
+
+        The pool is closed with `parent`, which is an engine's pool or Django's `connections`. `created` is called with
+        a new pool; its default has no effect.
+        """
+        pools, key = _pools.setdefault(parent, {}), (cls.__name__, os.getpid(), settings)
         if not (pool := pools.get(key)):
             pool = pools.setdefault(key, cls(keeps_idle))
             created(pool)
-            pool._register(owner, lambda: pools.pop(key, None))
+            pool._register(parent, lambda: pools.pop(key, None))
         return cast(Self, pool)
 
-    def _register(self, owner: object, forget: Callable[[], object]) -> None:
-        """Closes the pool when `owner` is garbage collected. `forget` removes the pool from the registry."""
-        self._finalizer = weakref.finalize(owner, self.close)
+    def _register(self, parent: object, forget: Callable[[], object]) -> None:
+        """Closes the pool when `parent` is garbage collected. `forget` removes the pool from the registry."""
+        self._finalizer = weakref.finalize(parent, self.close)
 
     def close(self) -> None:
         self.keeps_idle = False
@@ -118,9 +122,9 @@ class LoopPool(_Pool):
         super().__init__(keeps_idle)
         self._slots, self._loop = asyncio.Semaphore(SIZE), asyncio.get_running_loop()
 
-    def _register(self, owner: object, forget: Callable[[], object]) -> None:
+    def _register(self, parent: object, forget: Callable[[], object]) -> None:
         """Also closes and unregisters the pool when its event loop shuts down."""
-        super()._register(owner, forget)
+        super()._register(parent, forget)
 
         async def lifetime() -> AsyncIterator[None]:
             try:
@@ -187,7 +191,8 @@ async def async_link(connection: Any) -> Link:
         return Link(lambda call: database.execute(*call.render("%s")), connection.pgconn.finish)
     record = sys.modules["asyncpg"].Record  # The connection's own class may change the values.
     prepare = partial(connection.prepare, name="", record_class=record)
-    # A pooler announces a process ID of its own. Without one, a prepared statement saves asyncpg a round trip.
+    # A pooler announces a process ID that differs from the backend's. On a direct connection, asyncpg can reuse a named
+    # prepared statement, which saves a round trip.
     backend = await (await prepare("SELECT pg_catalog.pg_backend_pid()")).fetchval()
     is_direct = backend == connection.get_server_pid()
 

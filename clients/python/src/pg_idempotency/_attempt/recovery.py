@@ -43,7 +43,7 @@ _PAGE = """pg_catalog.json_agg(pg_catalog.json_build_array(
 _INSUFFICIENT_PRIVILEGE = "42501"
 # Another worker holds its key for as long as its `record` takes.
 _LOCK_TIMEOUT = "1 s"
-_CONFLICTS = "55P03", "40001"
+_CONFLICTS = "55P03", "40001"  # lock_not_available, serialization_failure
 _WITHOUT_OUTCOME_OR_LEASE = "unknown", "expired", "released"
 
 

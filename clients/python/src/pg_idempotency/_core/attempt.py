@@ -136,11 +136,13 @@ class Run:
         database, lease = self.database, self.lease
         if database.in_transaction() and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
             raise InTransactionError(with_entry(_OPEN_TRANSACTION, "an-attempt-cannot-start"))
+        # `Lease.begin` lists the columns of this row.
         row = await self.send(lease.begin(request, wait_timeout))
         if row[0] != "acquired":
             require_finished(row[0], row[7])
             return Outcome.of(row)
         await lease.prepare(self.send, row)
+        # The check above permits an open transaction only with idempotency.transactional_tests.
         self._is_in_test = database.in_transaction()
         return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
 
@@ -168,7 +170,7 @@ class Run:
     def explain(self, error: BaseException) -> None:
         """Raises another error if this one would not tell the caller that the provider may have acted."""
         known, raised = classify(error), error
-        # A 4xx response would tell the client that nothing has happened.
+        # A 4xx response would tell the client that nothing has happened, except for 409, which leaves that open.
         is_misleading = known and known.http_status < 500 and known.http_status != 409
         if self.result is None:
             if is_misleading:
@@ -211,6 +213,7 @@ class Run:
             if not (may_retry and is_lost(error) and await self._reconnect()):
                 raise
         async with self._transaction():
+            # The retry stores the result first, because its column `replayed` shows whether the first try committed.
             state, has_committed, *stored = await resolved(database.call(call))
             if record and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
                 check_result(await record(result.response))

@@ -85,6 +85,7 @@ class Lease:
             self.may_have_acted = number > 1
             if self.may_have_acted:
                 call = self.key.call("attempt_may_have_acted", "may_have_acted", self.token)
+                # If the database is too old to have that function, any earlier run may have acted.
                 self.may_have_acted = not (row := await self._send_if_current(send, call)) or row[0] is not False
         except Exception:
             await self.give_up(send, NOT_STARTED, is_free=True)

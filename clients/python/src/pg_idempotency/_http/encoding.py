@@ -9,6 +9,7 @@ from ..errors import NotAcceptableError
 from .stored import Response
 
 DESCRIBE_ENCODED_BODY = {"content-encoding", "content-digest", "content-md5", "digest", "etag", "repr-digest"}
+# The weight q=0, with which a client rejects a coding.
 _REFUSED = re.compile(r"\s*q\s*=\s*0(\.0*)?\s*")
 
 

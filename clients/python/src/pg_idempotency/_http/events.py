@@ -75,6 +75,7 @@ class Report:
         self.context: Context | None = None
         """Replaces the sender's context, whose span may be that of a finished part of the request."""
         self._unsent = threading.Lock()
+        """An atomic flag: the first call of `send` acquires it, and it is never released."""
 
     @property
     def is_sent(self) -> bool:

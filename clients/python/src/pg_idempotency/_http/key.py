@@ -4,6 +4,7 @@ import re
 
 from ..errors import InvalidKeyError
 
+# Group 1 is a quoted key, in which only a quote or backslash can be escaped. Group 2 is a bare key.
 _KEY = re.compile(r'"((?:[^"\\]|\\["\\])+)"|([^"]+)')
 
 

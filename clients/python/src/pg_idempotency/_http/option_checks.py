@@ -160,6 +160,7 @@ def _rule(name: str) -> Rule:
     """Returns an option's rule. For an unknown name, raises an error that suggests the right one."""
     if name in ROUTE:
         return ROUTE[name]
+    # Converts camelCase to snake_case before comparing.
     similar = get_close_matches(re.sub("(?<=[a-z])(?=[A-Z])", "_", name).lower(), [*ROUTE, *_MISPLACED], 1)
     advice = f"the closest name is {similar[0]}" if similar else f"the options are {', '.join(sorted(ROUTE))}"
     raise setup_error(f"{name} is not an option of a route; {_MISPLACED.get(name, advice)}", "an-option-is-rejected")

@@ -66,6 +66,11 @@ class Route:
     exempt_error: str | None = None
     """Not an option. It is set if `exempt` has returned an invalid result, and fails each request with a key."""
 
+    @property
+    def is_legacy(self) -> bool:
+        """The route names no mode. It uses transaction mode, but a success also commits the session's pending work."""
+        return not self.mode
+
     def check_exempt_result(self) -> None:
         if self.exempt_error:
             raise setup_error(self.exempt_error, "an-option-is-rejected")

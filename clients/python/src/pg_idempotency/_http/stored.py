@@ -15,7 +15,9 @@ DEFAULT_OPERATION = "http:v1"
 HEADER_NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")
 
 
+# A stored header line, "name: value".
 _HEADER = re.compile(r"[^\s:]+: [^\r\n]*")
+# Visible ASCII characters and bytes above 0x7F, with spaces and tabs only between them.
 _HEADER_VALUE = re.compile(r"([!-~\x80-\xff]([\t -~\x80-\xff]*[!-~\x80-\xff])?)?")
 # clients/cases.json lists the headers that carry a cookie or credential.
 _NOT_STORED_PREFIX = "x-middleware-request-"
@@ -82,6 +84,7 @@ class Response(NamedTuple):
                     return Response(status, headers, base64.b64decode(re.sub("[\r\n]", "", body), validate=True))
         members = set(stored) if isinstance(stored, dict) else set()
         is_damaged = len(members & {"version", "headers", "body"}) > 1
+        # A contract that does not keep the whole response leaves only its digest, or nothing.
         if is_damaged or members == {"sha256"} or (stored is None and text is None):
             raise setup_error(
                 "the stored response cannot be replayed; "

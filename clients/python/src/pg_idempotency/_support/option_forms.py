@@ -84,6 +84,7 @@ def optional(rule: Rule) -> Rule:
 
 
 def is_text(value: object) -> bool:
+    """Whether this is a non-empty string without NUL or surrogates, which PostgreSQL cannot store."""
     return isinstance(value, str) and re.fullmatch("[^\0\ud800-\udfff]+", value) is not None
 
 
@@ -128,6 +129,7 @@ CORE = {
 _INTERVAL = optional(
     Rule(
         "a timedelta, or a string with a unit such as '7 days'",
+        # A string must contain more than a number, unless it is "0".
         lambda value: isinstance(value, timedelta) or (isinstance(value, str) and re.search(r"[^-+.\d\s]|^0$", value)),
     )
 )

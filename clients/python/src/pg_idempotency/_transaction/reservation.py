@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from .._core.guard.rules import Guard, Work, unsupported
 from .._database.drivers import Driver
-from .._database.statements import Call, Result, text
+from .._database.statements import Call, Result, literal, text
 from .._http.events import Report
 from .._http.route import Route
 from .._http.status import is_server_error, is_success
@@ -22,13 +22,14 @@ from ..errors import (
 )
 
 IN_FAILED_TRANSACTION = "25P02"
+# Looks for this transaction's write locks on ordinary, partitioned and foreign tables, other than the key's own.
 # Rolling back a savepoint releases its locks, so these locks belong to writes that COMMIT would keep.
 _HAS_WRITES = """SELECT EXISTS (
     SELECT FROM pg_catalog.pg_locks AS l
       JOIN pg_catalog.pg_class AS c ON c.oid = coalesce(pg_catalog.pg_partition_root(l.relation), l.relation)
      WHERE l.pid = pg_catalog.pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
        AND c.relkind IN ('r', 'p', 'f') AND c.relname NOT IN ('idempotency_record', 'idempotency_late_transaction'))"""
-_INTEGRITY_VIOLATION = "23"
+_INTEGRITY_VIOLATION_CLASS = "23"
 
 
 class Reservation(ABC):
@@ -42,7 +43,7 @@ class Reservation(ABC):
         self.route, self.report, self.key, self.name = route, report, report.key, name
         self.is_open = self.raised = False
         """Whether the transaction is open, and whether the handler has raised an exception."""
-        self.is_settled = False
+        self.matches_response = False
         """The transaction's outcome is known to agree with the response, so `check_status` has nothing to check."""
         self.lost_writes = False
         """A rollback has discarded writes that would have been committed without a key."""
@@ -96,7 +97,8 @@ class Reservation(ABC):
                 self.drop_uncommitted_work()
             if self.committed_work().writes:
                 return
-            # Only an error status is trusted without the query, which also finds the writes of COPY and callproc().
+            # The guard has seen no write, but misses those of functions, COPY and callproc(), so the server is asked.
+            # That query is skipped if the status is known to be an error and the guard has seen no function call.
             if (status and not self.committed_work().calls) or not self._has_writes():
                 self.close()
                 self.lost_writes = False
@@ -112,19 +114,19 @@ class Reservation(ABC):
         return self._failure[1]
 
     def may_store(self, status: int) -> bool:
-        """Whether a response with this status could commit. `settle` makes the final decision."""
+        """Whether a response with this status could commit. `try_store` makes the final decision."""
         return (
             is_success(status) or self.route.keep_committed_writes or (self.route.commits(status) and not self.raised)
         )
 
-    def settle(self, response: Response) -> bool:
+    def try_store(self, response: Response) -> bool:
         """Stores the response if the rules allow it. Returns False if the transaction must roll back."""
         self.guard.check()
         try:
             if self.raised and is_success(response.status):
                 # An error handler has turned an exception into a success. Without writes, a retry may run again.
                 if not self._has_writes():
-                    self.is_settled = True
+                    self.matches_response = True
                     return False
             elif self.raised or not self.route.commits(response.status):
                 if not self.keeps_writes():
@@ -144,7 +146,7 @@ class Reservation(ABC):
 
         Call this after the transaction has ended, before any response of the application is sent.
         """
-        if self.is_settled or is_server_error(status):
+        if self.matches_response or is_server_error(status):
             return
         if self.guard.failure:
             raise self.guard.failure
@@ -169,15 +171,15 @@ class Reservation(ABC):
 
     def note_discarded_writes(self) -> None:
         """Records whether the coming rollback discards writes that the handler has committed, for a later warning."""
-        # Reading pg_locks is too expensive for every rejected request.
-        chosen = self.route.keep_committed_writes or self.route.rollback_client_errors
-        if any(self.committed_work()) and not chosen and not has_warned(self._discard_warning()):
+        # Reading pg_locks is too expensive for every rejected request, so it is read only if a warning could follow.
+        has_policy = self.route.keep_committed_writes or self.route.rollback_client_errors
+        if any(self.committed_work()) and not has_policy and not has_warned(self._discard_warning()):
             with suppress(Exception):  # Only a warning depends on it.
                 self._discarded_writes = self._has_writes()
 
     def explain_failed_commit(self, error: Exception) -> None:
         """Raises a clearer error if the handler might have caught this one at its own commit."""
-        if sqlstate(error).startswith(_INTEGRITY_VIOLATION):
+        if sqlstate(error).startswith(_INTEGRITY_VIOLATION_CLASS):
             raise unsupported(
                 "a deferred constraint, such as a foreign key of Django, failed when the request committed; to catch "
                 "that error in the handler, run SET CONSTRAINTS ALL IMMEDIATE at the end of its transaction"
@@ -207,6 +209,17 @@ class Reservation(ABC):
         """Asks the server whether the transaction has written to a table of the application."""
         with self.guard.paused():
             return bool(self.database.execute(_HAS_WRITES)[0])
+
+    def _may_have_called_volatile(self) -> bool:
+        """Whether `guard.called` may include a volatile function, the only kind that can write."""
+        # Two kinds of entry are assumed to write without a lookup: the empty name, which stands for a command such as
+        # CALL or DO, and a name with special characters.
+        if not all(map(str.isidentifier, self.guard.called)):
+            return True
+        with self.guard.paused():
+            names = ", ".join(map(literal, self.guard.called))
+            query = f"SELECT FROM pg_catalog.pg_proc WHERE provolatile = 'v' AND proname = ANY (ARRAY[{names}]::name[])"
+            return bool(self.database.execute(f"SELECT EXISTS ({query})")[0])
 
     def _discard_warning(self) -> str:
         return (

@@ -68,10 +68,11 @@ class RequestConnection(SqlAlchemy):
         if sql == _SAVEPOINT:
             return has_savepoint
         if sql == _RELEASE:
-            # COMMIT releases it. Later savepoints are released, because each open one holds a lock.
+            # The first savepoint can stay open until COMMIT. Later ones are released, because each holds a lock.
             guard = self.guard
             is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
-            # Only RELEASE ends read-only mode, which a function can also set. A later write shows that none has.
+            # If the handler has made the savepoint read-only, the response can be stored only after RELEASE. A function
+            # can do that unnoticed, so RELEASE is skipped only after a write, which proves the opposite.
             return self.is_private and is_intact and guard.has_just_written and not guard.may_be_read_only
         call = self._reserving
         # A listener may have changed the statement, and a second do_execute listener would be skipped.

@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
 from .._core.guard.rules import Work, unsupported
 from .._core.guard.sqlalchemy import SqlAlchemyGuard
-from .._database.statements import ACTIVE, AWAIT_DURABILITY, literal
+from .._database.statements import ACTIVE, AWAIT_DURABILITY
 from .._http.events import Report
 from .._http.route import Route
 from .._http.status import is_redirect, is_success
@@ -65,8 +65,6 @@ class SessionReservation(Reservation):
         """The response that waits for `conclude`."""
         self._unsaved: SessionTransaction | None = None
         """The transaction whose writes the handler has not committed."""
-        # In that mode, the session leaves its flushed work in a transaction that the application has begun.
-        self._flush_suffices = session.join_transaction_mode != "create_savepoint"
 
     def can_end_in_this_thread(self) -> bool:
         """Whether the handler has committed everything in this thread, so that COMMIT here needs no further locks."""
@@ -80,11 +78,14 @@ class SessionReservation(Reservation):
             if self.block:
                 self.connection, self.transaction = self.session.connection(), self.block
             else:
-                binding = self._binding = Binding(self.session, self.guard, self.cleanup, flush=not self.route.mode)
+                binding = self._binding = Binding(self.session, self.guard, self.cleanup, flush=self.route.is_legacy)
                 self.connection, self.transaction = binding.connection, binding.transaction
         except OSError as error:  # asyncpg does not wrap these.
             raise UnavailableError("could not connect to the database") from error
         self.owns_transaction = self.transaction is self.connection.get_transaction()
+        # Without a key, a session that joins the application's transaction needs no commit() of its own to keep its
+        # flushed work, unless it joins through a savepoint. `Binding.join` changes this option, so it is read first.
+        self._flush_suffices = not self.owns_transaction and self.session.join_transaction_mode != "create_savepoint"
         if self.route.keep_committed_writes and self.owns_transaction and self.bind is self.connection:
             raise ConfigurationError(
                 "keep_committed_writes needs a session that is bound to an engine, "
@@ -151,7 +152,7 @@ class SessionReservation(Reservation):
         self.guard.before_write = None
         try:
             if self.has_failed(response):
-                self.is_settled = True
+                self.matches_response = True
             elif self.is_open and self.transaction.is_active:
                 self.guard.check()
                 self._finish(response, expects_work)
@@ -174,7 +175,7 @@ class SessionReservation(Reservation):
                 self.guard.check()
                 self._check_unsaved(response, cleanup_is_over)
                 self._commit(response, commits_session=False)
-            if self.is_open and self.is_stored and not self.is_settled:
+            if self.is_open and self.is_stored and not self.matches_response:
                 self._confirm_outer_commit(response)
         finally:
             self.held = None
@@ -193,7 +194,8 @@ class SessionReservation(Reservation):
             with suppress(SQLAlchemyError), self.cleanup:
                 if self._has_only_reserved:
                     self.database.roll_back_reservation()
-                if not self.is_settled or not self.is_stored:
+                # Both are set only if the request has committed.
+                if not self.matches_response or not self.is_stored:
                     self.session.rollback()
 
     def interrupt(self) -> None:
@@ -242,7 +244,10 @@ class SessionReservation(Reservation):
                 self._unsaved = None
 
     def _yield_to_application(self, is_rollback: bool) -> bool:
-        """Whether to permit a rollback, or else a write on a second connection, by clean-up or an error handler."""
+        """Lets clean-up or an error handler roll back or write on a second connection. Returns False for other code.
+
+        To permit a rollback, it stops the guard. To permit a write, it may first roll back the request.
+        """
         if is_rollback and (self.raised or self.held):
             self.guard.is_watching = False
             return True
@@ -261,10 +266,11 @@ class SessionReservation(Reservation):
         def is_undecided() -> bool:
             return has_written or has_callbacks(session) or self._may_have_written()
 
-        if self.block or (not self.owns_transaction and self._flush_suffices and not has_pending and not self.raised):
+        is_flushed_for_commit = self._flush_suffices and not has_pending and not self.raised
+        if self.block or is_flushed_for_commit:
             # The work is already part of a transaction that the application commits.
             waits = False
-        elif self.route.mode or (self.raised and is_success(status)):
+        elif not self.route.is_legacy or (self.raised and is_success(status)):
             waits = is_undecided() or (expects_work and isinstance(self.bind, Engine))
         else:
             # A route without a mode commits the session itself after a success.
@@ -276,19 +282,13 @@ class SessionReservation(Reservation):
             self.held, self._unsaved = response, session.get_transaction() if has_written else None
         else:
             self._commit(response, commits_session=is_success(status) and not self.raised)
-        # Background tasks may have their own sessions, unless those could wait for locks that only a key prolongs.
+        # Background tasks may now write through their own sessions, unless the handler has committed work. Its locks
+        # last until the real COMMIT, which a held response delays until after those tasks, so they could deadlock.
         self.guard.watches_pool = self.owns_transaction and any(self._committed)
 
     def _may_have_written(self) -> bool:
-        """Whether a function may have written since the last commit. Only a volatile one can."""
-        if self.guard.work == self._committed:
-            return False
-        if not all(name and name.isidentifier() for name in self.guard.called) or not self._is_usable():
-            return True
-        with self.guard.paused():
-            names = ", ".join(literal(name) for name in self.guard.called if name)
-            query = f"SELECT FROM pg_catalog.pg_proc WHERE provolatile = 'v' AND proname = ANY (ARRAY[{names}]::name[])"
-            return bool(self.database.execute(f"SELECT EXISTS ({query})")[0])
+        """Whether a statement since the last commit may have written. An aborted transaction cannot be asked."""
+        return self.guard.work != self._committed and (not self._is_usable() or self._may_have_called_volatile())
 
     def _is_usable(self) -> bool:
         return self.session.is_active and not self.guard.is_aborted
@@ -302,7 +302,7 @@ class SessionReservation(Reservation):
             response, self.held = self.held, None
             defer_callbacks(self.session, transaction)
             try:
-                self._check_unsaved(response, True)
+                self._check_unsaved(response, cleanup_is_over=True)
                 self._commit(response, commits_session=False)
             except Exception as error:
                 self.guard.failure = error
@@ -312,9 +312,9 @@ class SessionReservation(Reservation):
         """Rejects a success whose writes the application has not committed. A redirect may discard them on purpose."""
         if not self._unsaved or self.raised or not is_success(response.status):
             return
-        # Middleware may yet commit an open session, and the application's transaction would have kept a flush.
-        is_ambiguous = self._unsaved.is_active and cleanup_is_over
-        if not is_redirect(response.status) or is_ambiguous or (not self.owns_transaction and self._flush_suffices):
+        # If the clean-up has left the session's transaction open, middleware may yet commit it.
+        may_commit_without_key = (self._unsaved.is_active and cleanup_is_over) or self._flush_suffices
+        if not is_redirect(response.status) or may_commit_without_key:
             raise unsupported(
                 f"the handler returned status {response.status} with writes that the application had not committed by "
                 "the end of the request; call commit() or rollback() in the handler, a dependency or a teardown"
@@ -334,7 +334,7 @@ class SessionReservation(Reservation):
             # The handler's earlier commits are intact, so this is like an exception after them.
             self.raised = True
             self.session.rollback()
-        if not self.settle(response):
+        if not self.try_store(response):
             return
         self.is_stored = self.guard.may_commit = True
         if not self.block:
@@ -348,7 +348,7 @@ class SessionReservation(Reservation):
 
     def _note_completion(self) -> None:
         """Records that the request has committed, which makes its after_commit callbacks due."""
-        self.is_settled, self.callbacks, self.report.outcome = True, self._due, "executed"
+        self.matches_response, self.callbacks, self.report.outcome = True, self._due, "executed"
 
     def _commit_transaction(self) -> None:
         try:

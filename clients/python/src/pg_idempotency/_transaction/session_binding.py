@@ -68,6 +68,7 @@ class Binding:
     def _enlist(self, current: SessionTransaction, transaction: Transaction, *, closes: bool) -> None:
         """Makes the session's commit() and rollback() end `transaction`, and with `closes` close the connection."""
         entries, connection = session_connections(current), self.connection
+        # The last two members tell SQLAlchemy whether to commit the transaction, and whether to close the connection.
         entries[connection] = entries[connection.engine] = connection, transaction, True, closes
 
     def _redirect(self, _session: Session, transaction: SessionTransaction) -> None:

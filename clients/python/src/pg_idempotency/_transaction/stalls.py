@@ -31,6 +31,7 @@ def check_gevent(route: str, driver_connection: object) -> None:
     psycopg2, psycopg = sys.modules.get("psycopg2.extensions"), sys.modules.get("psycopg")
     if psycopg2 and isinstance(driver_connection, psycopg2.connection) and not psycopg2.get_wait_callback():
         driver, remedy = "psycopg2", "install a wait callback, as psycogreen does"
+    # wait_c waits for the socket in C code, which gevent cannot patch.
     elif psycopg and isinstance(driver_connection, psycopg.Connection) and psycopg.waiting.wait.__name__ == "wait_c":
         driver, remedy = "psycopg", "apply gevent's patches before importing psycopg"
     else:

@@ -94,6 +94,7 @@ def idempotent(
             instance = cast(Any, bound.func).__self__
             Adapter(route, protect).protect_handler(instance, instance.request)
             return cast(View, watching_dispatch(view, instance, route))
+        # REST framework sets `cls` on the function that @api_view or as_view() returns.
         is_outer = hasattr(view, "cls") or is_ninja_operation(view)
         if isinstance(view, type) or is_outer or is_dispatch:
             raise setup_error(

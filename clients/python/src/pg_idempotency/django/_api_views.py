@@ -30,6 +30,7 @@ def extend_initial() -> None:
     def initial_and_protect(view: Any, request: Any, /, *args: Any, **kwargs: Any) -> None:
         original = django_request(request)
         adapters = [] if request.method in SAFE_METHODS else adapters_of(original)
+        # The APIView class that the URL resolves to, or else an empty tuple, of which nothing is a subclass.
         matching = getattr(original.resolver_match.func, "cls", ()) if adapters else ()
         # Another view that the matching view calls is only a part of the request.
         if not issubclass(type(view), matching):
@@ -44,7 +45,7 @@ def extend_initial() -> None:
                 selected.protect_handler(view, request)
             else:
                 note_handled(original)
-                if adapter is not adapters[0]:
+                if adapter is not adapters[0]:  # An adapter further out may hold the key.
                     exempt_handler(view, request)
 
     APIView.initial = initial_and_protect  # type: ignore[assignment,method-assign]

@@ -39,7 +39,7 @@ class Enclosing(ContextDecorator):
 
 def note_handled(request: Any) -> None:
     """Records that the application has dealt with this request's key, so that the middleware does not warn."""
-    _adapters(request)
+    _adapters(request)  # Creates the attribute that `is_handled` looks for.
 
 
 def is_handled(request: Any) -> bool:
@@ -54,6 +54,7 @@ def check_enclosing(request: Any, route: Route, using: str, view: View) -> None:
     if request.method in SAFE_METHODS:
         return
     adapters = _adapters(request)
+    # Compares with every adapter that holds a key, or else with the nearest one.
     for outer in [each for each in adapters if each.reject] or adapters[-1:]:
         inner = route
         if outer.using != using and "attempt" not in (outer.route.mode, route.mode):

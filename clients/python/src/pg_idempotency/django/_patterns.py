@@ -32,6 +32,7 @@ class Adapter:
             return
         cannot_run = route.mode != "attempt" and iscoroutinefunction(handler)  # Only a request with a key must fail.
         if not cannot_run or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
+            # A partial tells the decorator that it is applied per request, so it skips the set-up for django-ninja.
             setattr(view, name, self.protect(wraps(handler)(partial(handler))))
 
 

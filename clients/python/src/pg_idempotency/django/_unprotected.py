@@ -25,7 +25,9 @@ def has_ignored_key(request: Any, status: int) -> bool:
     """
     if is_handled(request) or not is_success(status) or not (match := vars(request).get("resolver_match")):
         return False
-    if is_redirect(status):  # So may a redirect to the login page.
+    # A redirect may come from a login check before the adapter. So it is not reported for a decorated view, or for one
+    # of REST framework, which has `cls`.
+    if is_redirect(status):
         method = getattr(getattr(match.func, "view_class", None), request.method.lower(), None)
         if hasattr(match.func, "cls") or hasattr(match.func, DECORATED) or hasattr(method, DECORATED):
             return False

@@ -24,6 +24,7 @@ def with_last_dependency(endpoint: Callable[..., Any], depends: object, around: 
         signature = inspect.signature(endpoint, eval_str=True)
     except NameError:
         signature = lenient_signature(endpoint)
+    # The number keeps the name unique if an endpoint is wrapped more than once.
     name = f"idempotency_{len(signature.parameters)}"
 
     def sync_wrapper(*args: Any, **values: Any) -> Any:

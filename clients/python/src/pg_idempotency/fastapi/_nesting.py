@@ -21,9 +21,10 @@ class Nesting:
         self.outermost: Route | None = None
         self.holder: Route | None = None
         """The adapter that has found a key."""
-        self.route_class: Route | None = None
+        self.class_options: Route | None = None
+        """The options of the route class's adapter, or None if no route class protects the route."""
         self.deferred: list[AbstractAsyncContextManager[None]] = []
-        """FastAPI calls a route's own dependency before the adapter of its route class, so its work waits here."""
+        """The work of the route's own adapters, which `_run_inner` enters after the route class's dependency."""
 
     @staticmethod
     def of(request: Request) -> "Nesting":
@@ -34,8 +35,11 @@ class Nesting:
         nesting: Nesting = vars(request).setdefault(__name__, Nesting())
         return nesting
 
-    def check(self, request: Request, route: Route) -> None:
-        """Raises `ConfigurationError` if an outer adapter holds the key and has other essential options."""
+    def register(self, request: Request, route: Route) -> None:
+        """Records that the request has reached an adapter, and compares its options with those of the outer one.
+
+        Raises `ConfigurationError` if an outer adapter holds the key and has other essential options.
+        """
         self.outermost = self.outermost or route
         if self.outermost is not route and request.method not in SAFE_METHODS:
             outer = self.holder or self.outermost

@@ -44,7 +44,7 @@ def route_class(
 
         async def defer_inner(request: Request) -> None:
             nesting = Nesting.of(request)
-            nesting.outermost, nesting.route_class = nesting.outermost or route, route
+            nesting.outermost, nesting.class_options = nesting.outermost or route, route
 
         first_dependencies.append(defer_inner)
         return defer_inner, build(route)
@@ -64,7 +64,9 @@ def route_class(
             first, adapter = select(self) or (exempt, None)
             if adapter:
                 endpoint = adapter(endpoint) if route.mode == "attempt" else with_last_dependency(endpoint, adapter)
-                if _has_adapter(self.dependant):  # A frozen exception cannot pass a dependency with yield.
+                # `_run_inner` is added only if the route has its own adapter. Around a dependency with yield,
+                # contextlib sets an attribute of the handler's exception, which fails if that is a frozen dataclass.
+                if _has_adapter(self.dependant):
                     endpoint = with_last_dependency(endpoint, Depends(_run_inner))
             options |= {"name": self.name, "dependencies": [Depends(first), *self.dependencies]}
             super().__init__(path, endpoint, **options)

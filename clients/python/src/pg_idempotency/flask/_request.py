@@ -35,6 +35,7 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     """
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
+    # Werkzeug caches these properties on first use, which shows what the application has already read.
     state = request.__dict__
     was_opened, has_form = "stream" in state, "form" in state
     # A chunked body has no length that would reveal missing bytes.
@@ -48,6 +49,7 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     check_request_size(len(data), max_request_bytes)
     is_parsed = (has_form or is_large_upload) and not data and _form_accounts_for(length)
     is_missing = len(data) < length if length else is_opened_chunked and bool(request.mimetype) and not data
+    # A large upload was left unread above, so its bytes are missing only if the application has opened the stream.
     if is_missing and not is_parsed and (was_opened or not is_large_upload):
         raise setup_error(_ALREADY_READ, "the-request-body-was-already-read")
     if data:

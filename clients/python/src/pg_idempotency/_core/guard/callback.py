@@ -17,10 +17,12 @@ from ..._database.exclusive import current_guard
 from ..._support.replaced import replaced
 from .rules import AFTER_THE_END, Guard, unsupported
 
+# An attribute that marks the classes from `_watching_class`, so that a nested call does not derive another.
 _WATCHES = "_pg_idempotency_watches"
 _ASYNCPG_QUERIES = "execute executemany fetch fetchmany fetchrow fetchval prepare".split()
 _ASYNCPG_COPIES = "copy_to_table", "copy_records_to_table"
-# These connections have no attribute for it, and a weak reference to a pool's proxy is not possible.
+# The guards by the id() of their connection. Not every connection accepts a new attribute, and a weak reference to a
+# pool's proxy is not possible.
 _guards: dict[int, list[Guard]] = {}
 
 
@@ -127,10 +129,10 @@ def _watching_class(base: Any, driver: type) -> type:
     return type(base)(base.__name__, (base,), {"__slots__": (), _WATCHES: True, **methods})  # type: ignore[no-any-return]
 
 
-def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool, fixed: str = "") -> Any:
+def _watching(base: type, name: str, id_of: Callable[[Any], int], is_async: bool, fixed: str = "") -> Any:
     """Returns a wrapper of the method `name` that reports its statement, and any error, to the connection's guards.
 
-    `owner` maps the method's object to the id() of its connection. `fixed` is the SQL of a method that takes none.
+    `id_of` maps the method's object to the id() of its connection. `fixed` is the SQL of a method that takes none.
     """
     method = getattr(base, name)
 
@@ -139,9 +141,9 @@ def _watching(base: type, name: str, owner: Callable[[Any], int], is_async: bool
         """Encloses one call of the method. Also rejects a task that has outlived its callback's rollback."""
         sql = fixed or (arguments[0] if arguments else options.get("query", options.get("command", "")))
         running = current_guard.get()
-        if isinstance(running, Guard) and running.blocks_sql and id(running.driver_connection) == owner(target):
+        if isinstance(running, Guard) and running.blocks_sql and id(running.driver_connection) == id_of(target):
             raise unsupported(AFTER_THE_END)
-        guards = tuple(_guards.get(owner(target), ()))
+        guards = tuple(_guards.get(id_of(target), ()))
         for guard in guards:
             guard.before(sql, None)
         try:

@@ -22,6 +22,7 @@ class DjangoGuard(Guard):
         super().__init__()
         self.connection, self.transaction = connection, transaction
         self.is_undone = False
+        """The application has rolled back to a savepoint that precedes the reservation."""
 
     def __enter__(self) -> Self:
         self.is_undone = False
@@ -37,7 +38,7 @@ class DjangoGuard(Guard):
     def reservation_undone(self) -> None:
         # For a view, this is the end of a block around the decorator, after which the view may be called again.
         self.is_undone = True
-        if not self.transaction:
+        if not self.transaction:  # This guards the callback of a core function, not a view.
             super().reservation_undone()
 
     def _observe(

@@ -17,7 +17,8 @@ SECOND_CONNECTION = (
     "or session that holds the key, or a separate engine or database alias for writes that may be repeated"
 )
 AFTER_THE_END = "the transaction that held the key has been rolled back, so this statement would commit without the key"
-# These settings, and those that an application defines, decide which rows a statement sees or whether a write lasts.
+# The settings that decide which rows a statement sees or whether a write lasts. The second line matches those that an
+# application defines: any name with a dot, unless its prefix belongs to a known extension.
 _SENSITIVE = re.compile(
     r"role|session_authorization|row_security|search_path|session_replication_role|synchronous_commit"
     r"|(?!(auto_explain|citus|hnsw|idempotency|ivfflat|pg_\w+|plpgsql)\.)[\w$]+(\.[\w$]+)+"
@@ -48,9 +49,11 @@ class Guard:
 
     def __init__(self) -> None:
         self.failure: Exception | None = None
+        """The error that fails the request. Once it is set, the transaction must not commit."""
         self.route_name: str | None = None
         """Identifies the route in warnings. None for the callback of a core function."""
         self.is_watching = self.is_used = False
+        """Whether statements are being checked, and whether the handler has sent one."""
         self.is_aborted = False
         """A statement has failed, and no savepoint has been rolled back since."""
         self.blocks_sql = False
@@ -62,8 +65,8 @@ class Guard:
         self.has_just_written = False
         """The latest statement, apart from plain reads, is a write."""
         self.work = Work()
-        self.called: set[str | None] = set()
-        """The functions in the statements that `work.calls` counts, and None for a statement that is not a query."""
+        self.called: set[str] = set()
+        """The functions in the statements that `work.calls` counts, and "" for a command that is not a query."""
         self.driver_connection: Any = None
         self.before_write: Callable[[], None] | None = None
         """Is called before a statement that a rollback would undo: a write, a lock, a setting or a function call."""
@@ -77,6 +80,7 @@ class Guard:
         self._outliving: set[str | None] = set()
         """The local settings of its earlier transactions, which a real COMMIT would have reset."""
         self._reserving_role: object = None
+        """The role that reserved the key. None until the handler changes the role."""
 
     def watch(self, driver_connection: object, execute: Callable[[str], Any] | None = None) -> None:
         """Starts watching a connection.
@@ -89,6 +93,7 @@ class Guard:
     def enter(self) -> None:
         """Makes this the guard of the current context, until `leave`."""
         if (outer := current_guard.get()) is not self:
+            # `leave` restores this value. A guard that has stopped watching is not restored.
             self._outer = outer if outer is NO_HANDLER or (isinstance(outer, Guard) and outer.is_watching) else None
             current_guard.set(self)
 
@@ -106,7 +111,7 @@ class Guard:
             self.is_watching = was_watching
 
     def status(self) -> int | None:
-        """Returns the driver's transaction status, which costs no round trip."""
+        """Returns the driver's transaction status, or None if it has none. This costs no round trip."""
         connection = self.driver_connection
         if hasattr(connection, "is_in_transaction"):  # asyncpg
             return None if connection.is_closed() else IN_TRANSACTION if connection.is_in_transaction() else IDLE
@@ -115,7 +120,7 @@ class Guard:
         return getattr(source, "transaction_status", None)
 
     def check(self) -> None:
-        """Raises an earlier rejection, or a new one if the transaction has ended unnoticed."""
+        """Raises an earlier rejection, or records and raises a new one if the transaction has ended unnoticed."""
         if self.is_watching and not self.failure and self.status() == IDLE:
             self.failure = unsupported(ENDS_TRANSACTION)
         if self.failure:
@@ -143,14 +148,14 @@ class Guard:
                 self.reject(ENDS_TRANSACTION)
             if self.before_write and statement.kind not in (Kind.READ, Kind.SAVEPOINT):
                 self.before_write()
-                if not self.is_watching:
+                if not self.is_watching:  # The callback has given up the key, and detached this guard.
                     return
             self._note_settings(statement, parameters)
             if statement.kind not in (Kind.SET, Kind.SAVEPOINT):
                 self._check_settings()
 
     def after(self, sql: object, row_count: int = -1) -> None:
-        """Updates `work` and the stack of savepoints after SQL has succeeded."""
+        """Updates `work` and the stack of savepoints after SQL has succeeded. A `row_count` of -1 means unknown."""
         if not self.is_watching:
             return
         statements, self.is_aborted = self.parse(sql), False
@@ -166,11 +171,12 @@ class Guard:
                 if not self._savepoints:
                     self.reservation_undone()
                 self.work = self._savepoints[-1][1] if self._savepoints else Work()
+            # A write that reports no rows counts only as a possible write. One count cannot describe several commands.
             elif kind is Kind.WRITE and (row_count or len(statements) > 1):
                 self.work = self.work._replace(writes=self.work.writes + 1)
             elif kind in (Kind.WRITE, Kind.CALL):
                 self.work = self.work._replace(calls=self.work.calls + 1)
-                self.called.update(functions or [None])
+                self.called.update(functions or [""])
 
     def restart(self, execute: Callable[[str], object], open_savepoints: Sequence[str] = ()) -> str | None:
         """Undoes the reservation and all later work, but keeps a transaction with the same savepoints open.
@@ -229,8 +235,9 @@ class Guard:
                 self._reserving_role = self._originals[name] = self._setting(name)
             if not self.emulates_commits:
                 continue
+            # None is a computed name, which could be any setting, and "transaction" stands for SET TRANSACTION.
             self.may_be_read_only |= name in (None, "transaction", "transaction_read_only")
-            if not is_local:
+            if not is_local:  # A session-level value would also outlive a real COMMIT.
                 if name:
                     self._outliving.discard(name)
                     self._local.discard(name)
@@ -248,7 +255,7 @@ class Guard:
                     f"the transaction-local setting {name or 'of a set_config() call'} would outlive the handler's "
                     "commit, which only releases a savepoint; set it in each transaction, or reset it before committing"
                 )
-            self._outliving.discard(name)
+            self._outliving.discard(name)  # It has its original value again, and needs no further check.
 
     def _setting(self, name: str) -> object:
         assert self._execute

@@ -41,11 +41,16 @@ class SqlAlchemyGuard(Guard):
         self.session, self.transaction = session, transaction
         self.connection: Connection | None = None
         self.watches_pool = True
+        """Writes on other connections of the same pool are rejected."""
         self.blocks_pool = False
         """Extends `blocks_sql` to the other connections of the pool."""
         self.may_commit = self.has_committed = False
+        """Whether the response is stored, which permits COMMIT, and whether a COMMIT has since been sent."""
         self.yield_to_application: Callable[[bool], bool] = _never
-        """Is asked before the application's rollback or second connection is rejected. True permits it."""
+        """Is called with True before a rollback is rejected, and with False before a second connection's write is.
+
+        If it returns True, the action is permitted, and the call may have stopped the guard or rolled back the request.
+        """
 
     def attach(self, connection: Connection) -> None:
         """Starts watching the connection that holds the key. Nested calls can attach several guards to it."""
@@ -108,10 +113,12 @@ def _guard_for_other(connection: Connection) -> SqlAlchemyGuard | None:
     That applies to another connection of a guarded session or its pool, and to the key's connection after a rollback.
     """
     running, routed = _running(), _routed.get(connection)
+    # A guarded session's other connection. After the rollback, only the handler's own threads and tasks are blocked.
     if routed and (routed.is_watching or (routed.blocks_sql and routed is running)):
         return routed
     if running and running.connection is connection:
         return running if running.blocks_sql else None
+    # Another connection, while the handler runs or after it was canceled.
     if running and ((running.is_watching and running.watches_pool) or running.blocks_pool):
         return running if running.shares_pool(connection) else None
     return None
@@ -162,6 +169,7 @@ def _after(connection: Connection, cursor: Any, sql: str, *_: object) -> None:
 @event.listens_for(Engine, "handle_error")
 def _failed(context: Any) -> None:
     for guard in _by_connection.get(context.connection, ()) if context.connection else ():
+        # The "commit" event precedes the COMMIT, which may be the statement that has failed.
         guard.has_committed = False
         guard.failed(context.original_exception)
 

@@ -45,6 +45,8 @@ class Statement(NamedTuple):
             )
 
 
+# In order: a line comment, the start of a block comment, an escape string, a string, a quoted identifier, a
+# dollar-quoted string, an escaped %, three kinds of placeholder, a word, a cast, and any other visible character.
 _TOKEN = re.compile(
     r"""--[^\n\r]* | /\* | [eE]'(?:[^'\\]++|\\.|'')*+' | '(?:[^']++|'')*+' | "(?:[^"]++|"")*+"
       | \$((?:[^\W\d]\w*)?)\$.*?(?:\$\1\$|\Z) | %% | %\([^)%]*\)[sbt] | %[sbt] | \$\d{1,9} | \w[\w$]* | :: | \S""",
@@ -64,6 +66,7 @@ _NOT_CALLS = frozenset(
     least count sum min max avg lower upper length now extract varchar numeric timestamp date_trunc array_agg string_agg
     row_number nextval current_setting set_config""".split()
 )
+# SET SCHEMA and SET SESSION AUTHORIZATION change settings that have other names.
 _SPELLED_SETTINGS = {
     "schema": "search_path",
     "session": "session_authorization",
@@ -73,8 +76,8 @@ _SPELLED_SETTINGS = {
 
 def parse(sql: str) -> tuple[Statement, ...]:
     """Returns one entry for each command in the text."""
-    if len(sql) <= 4096:
-        return _parse_short(sql)
+    if len(sql) <= 4096:  # Only short texts are cached, which limits the cache's memory.
+        return _parse_cached(sql)
     if _PLAIN_WRITE.match(sql) and ";" not in sql and "set_config" not in sql.lower():  # A bulk statement.
         return (Statement(Kind.WRITE),)
     return _parse(sql)
@@ -97,7 +100,7 @@ def _parse(sql: str) -> tuple[Statement, ...]:
     return tuple(_classify(command) for command in commands if command)
 
 
-_parse_short = lru_cache(1024)(_parse)
+_parse_cached = lru_cache(1024)(_parse)
 
 
 def _tokens(sql: str) -> Iterator[str]:
@@ -130,6 +133,7 @@ def _classify(tokens: list[Operand]) -> Statement:
     kind = _kind(tokens)
     if kind is Kind.CALL and first in _QUERIES:
         return Statement(kind, settings=settings, functions=_functions(tokens))
+    # A SELECT of set_config() without FROM reads no table, so it counts as SET.
     return Statement(Kind.SET if settings and kind is Kind.READ and "from" not in tokens else kind, settings=settings)
 
 
@@ -140,9 +144,11 @@ def _kind(tokens: list[Operand]) -> Kind:
     if tokens[0] not in _QUERIES:
         return Kind.READ if tokens[0] in _READS else Kind.LOCK if tokens[0] == "lock" else Kind.CALL
     pairs = list(pairwise(tokens))
+    # In a WITH query, each subcommand follows an opening parenthesis, and the main command a closing one.
     commands = {word for before, word in pairs if before in ("(", ")")}
     if tokens[0] == "with" and commands & {"insert", "update", "delete", "merge"}:
         return Kind.WRITE
+    # FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE or FOR KEY SHARE.
     if any(before == "for" and word in ("update", "share", "no", "key") for before, word in pairs):
         return Kind.LOCK
     return Kind.CALL if _functions(tokens) else Kind.READ
@@ -183,7 +189,7 @@ def _set_config_calls(tokens: list[Operand]) -> Iterator[tuple[Operand, Operand]
 
 def _operand(tokens: list[Operand]) -> Operand:
     """Returns the only value of an argument, without its cast, or "" for another expression."""
-    if tokens[:2] == ["cast", "("] and tokens[3:4] == ["as"] and len(tokens) == 6:
+    if tokens[:2] == ["cast", "("] and tokens[3:4] == ["as"] and len(tokens) == 6:  # CAST(value AS type)
         return tokens[2]
     return tokens[0] if len(tokens) == 1 or (len(tokens) == 3 and tokens[1] == "::") else ""
 

@@ -24,9 +24,13 @@ _TOO_DEEP = b"\0"
 
 _SPACE = rb"[ \t\n\r]*+"
 _LITERAL = rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?+(?:[eE][-+]?[0-9]++)?+|true|false|null"
+# A string without escapes. Here and below, the bounds only keep each match short; longer input takes more steps.
 _PLAIN_STRING = rb'"[^"\\\0-\x1f]{0,4096}+"'
+# Group 1 is a whole simple value. Group 2 opens an array, an object or any other string.
 _VALUE = re.compile(rb'%b(?:(%b|%b)|([\[{"]))%b' % (_SPACE, _PLAIN_STRING, _LITERAL, _SPACE))
+# Simple array elements, each with its comma. Their strings have no spaces, so all white space can be deleted.
 _ELEMENTS = re.compile(rb'(?:%b(?:%b|"[^"\\\0- ]{0,64}+"|\[]|\{})%b,){1,1024}+' % (_SPACE, _LITERAL, _SPACE))
+# An object's member with a plain name (group 1) and a simple value (group 2).
 _MEMBER = re.compile(
     rb"%b(%b)%b:%b(%b|%b)%b" % (_SPACE, _PLAIN_STRING, _SPACE, _SPACE, _PLAIN_STRING, _LITERAL, _SPACE)
 )
@@ -127,7 +131,7 @@ def _sort_members(output: bytearray, starts: "array[int]", name_ends: "array[int
     def name(index: int) -> bytearray:
         """Returns a member's sort key, which is its quoted and escaped name."""
         raw = output[starts[index] : name_ends[index]]
-        if raw.isascii() and 0x7F not in raw:
+        if raw.isascii() and 0x7F not in raw:  # DEL is the only ASCII character after "~".
             return raw
         escaped = bytearray()
         for chunk in _escaped(raw):

@@ -29,7 +29,7 @@ _NO_MIDDLEWARE = (
     'mode="attempt" needs "pg_idempotency.django.IdempotencyMiddleware" as the first entry of MIDDLEWARE; '
     "a test that calls the view directly must call IdempotencyMiddleware(view)(request)"
 )
-# Nested adapters compare their key_from functions.
+# Nested adapters compare their key_from functions, so the same function must always get the same wrapper.
 _to_sync = cache(async_to_sync)
 
 
@@ -98,7 +98,8 @@ def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any
     """Claims the key, and returns the exchange, or None for an unprotected request. Raises `Skipped` for a replay."""
     exchange: Exchange | None = request.META.get(NAME)
     if exchange and exchange.route:
-        check_nested(exchange.route, route, route_name(request), holds_key=False)  # Its view may have returned.
+        # The view that claimed the key may have returned, so this only warns. `check_enclosing` rejects real nesting.
+        check_nested(exchange.route, route, route_name(request), holds_key=False)
         return exchange
     with mapping_errors(exchange):
         sent = route.sent_key(request.method, partial(header, request), request)
@@ -137,7 +138,7 @@ def _source(route: Route, using: str) -> Any:
         return AliasSource(using)
     from ..._attempt.engines import EngineSource
 
-    return EngineSource(object, route.attempt_pool)
+    return EngineSource(object, route.attempt_pool)  # With a pool, the first argument is never called.
 
 
 def _respond(request: Any, skipped: Skipped) -> HttpResponse:

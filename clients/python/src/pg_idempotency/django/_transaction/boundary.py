@@ -18,6 +18,7 @@ from django.core.handlers.exception import response_for_exception
 from .._own_responses import roll_back_request_transactions
 from .reservation import CLIENT_ERRORS, Exchange, status_of
 
+# The request whose view `_call` is running, and the exchanges that it has adopted.
 _current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
 # An attribute of the request: its exchanges, for `_report`.
 _ADOPTED = "_idempotency_adopted"
@@ -64,6 +65,7 @@ def adopt(exchange: Exchange) -> bool:
     Returns False if no handler of Django is running the view, as when a test calls it directly.
     """
     running = _current.get()
+    # REST framework wraps the request in another object, but both have the same META.
     if not running or running[0].META is not exchange.request.META:
         return False
     if exchange not in running[1]:
@@ -85,6 +87,7 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
     if middleware and (response := middleware(error, exchange.request)):
         roll_back_request_transactions(keep=exchange.using)
         return response
+    # Outside Django's handler, only a client error whose writes keep_committed_writes keeps needs a response.
     if not middleware and not (isinstance(error, CLIENT_ERRORS) and exchange.is_open and exchange.keeps_writes()):
         raise error
     if not isinstance(error, CLIENT_ERRORS):

@@ -16,6 +16,7 @@ from .reservation import CLIENT_ERRORS, Exchange
 
 # An attribute of the request while an operation runs: the exchanges that it must finish.
 _EXCHANGES = "_idempotency_ninja"
+# The functions that operations call directly. If our wrapper is one of them, no decorator encloses it.
 _outermost: WeakSet[object] = WeakSet()
 
 
@@ -43,7 +44,8 @@ def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
     try:
         return exchange.run(handler)
     except Exception as error:
-        # Another decorator may catch the exception before django-ninja does.
+        # An outer decorator may catch the exception and call the view again. So the exception counts as final only if
+        # there is no such decorator, or if it stands for an HTTP status.
         if wrapper in _outermost or isinstance(error, CLIENT_ERRORS) or hasattr(error, "status_code"):
             exchange.handler_raised(error)
         raise

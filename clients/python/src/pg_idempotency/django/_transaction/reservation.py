@@ -56,6 +56,7 @@ class Exchange(Reservation):
         """Closing the first ends the atomic block, and closing the second removes the guard."""
         self.runs = 0
         self._identity: dict[str, str] = {}
+        """The request's fingerprint. Empty until the body has been read."""
 
     def run(self, view: Callable[[], Any]) -> Any:
         """Reserves the key, and calls the view unless there is a replay.
@@ -75,7 +76,8 @@ class Exchange(Reservation):
             if not isinstance(error, Exception):
                 self.close()
                 raise
-            if not self._identity or self.report.outcome == "failed":  # The view has not run.
+            # The view has not run if reading the body or reserving the key has failed.
+            if not self._identity or self.report.outcome == "failed":
                 self.report.note_error(error)
             if problem := http.problem(self.guard.failure or error):
                 self._roll_back()
@@ -125,6 +127,7 @@ class Exchange(Reservation):
         try:
             if self.replacement is not None:
                 if self.is_replay and self.route.durable_replays:
+                    # The outcome remains "failed" if the wait raises an error.
                     outcome, self.report.outcome = self.report.outcome, "failed"
                     self.database.execute(AWAIT_DURABILITY.inline())
                     self.report.outcome = outcome
@@ -132,7 +135,7 @@ class Exchange(Reservation):
             if self.is_open:
                 if hasattr(response, "render"):
                     response = response.render()
-                self._settle(_read(self.route, response))
+                self._commit_or_roll_back(_read(self.route, response))
             self.check_status(response.status_code)
             return response
         except Exception as error:
@@ -214,11 +217,11 @@ class Exchange(Reservation):
         blocks = self.database.blocks()
         return object() if len(blocks) < 2 else blocks[0] if self.is_enclosed else blocks[1]
 
-    def _settle(self, response: http.Response) -> None:
+    def _commit_or_roll_back(self, response: http.Response) -> None:
         """Stores the response and commits if the rules allow it, and otherwise rolls back."""
         if self.has_failed(response):
-            self.is_settled = True
-        elif not self.connection.needs_rollback and self._holds_key(response) and self.settle(response):
+            self.matches_response = True
+        elif not self.connection.needs_rollback and self._ensure_key(response) and self.try_store(response):
             self.watching.close()
             try:
                 self._end(commit=True)
@@ -228,7 +231,7 @@ class Exchange(Reservation):
                 else:
                     self.explain_failed_commit(error)
                 raise
-            self.is_settled = True
+            self.matches_response = True
             self._note_completion()
         self._roll_back()
 
@@ -238,14 +241,15 @@ class Exchange(Reservation):
         An enclosing block, such as that of ATOMIC_REQUESTS, can still roll back. That of a test never commits.
         """
         connection, self.report.outcome = self.connection, "executed"
+        # blocks() omits the blocks of a TestCase, so the lists differ inside a test's transaction.
         is_pending = connection.in_atomic_block and self.database.blocks() == connection.atomic_blocks
         if self.route.on_outcome is not None and self.is_adopted and is_pending:
             self.report.outcome = "freed"
             connection.on_commit(lambda: setattr(self.report, "outcome", "executed"))
             connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
 
-    def _holds_key(self, response: http.Response) -> bool:
-        """Whether the transaction holds the key, so that the response can be stored.
+    def _ensure_key(self, response: http.Response) -> bool:
+        """Returns whether the transaction holds the key, so that the response can be stored.
 
         Reserves a freed key again if a decorator's writes have turned the exception into a success.
         """
@@ -275,7 +279,7 @@ class Exchange(Reservation):
 
 
 def status_of(error: BaseException) -> int:
-    """Returns the class of the status that Django sends for an exception."""
+    """Returns 400 for an exception that Django turns into any 4xx response, and otherwise 500."""
     return 400 if isinstance(error, (*CLIENT_ERRORS, MultiPartParserError)) else 500
 
 

@@ -53,7 +53,9 @@ class _Context:
         self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
         self._request, self._route, self._tasks, self._report, self._claim = request, route, tasks, report, claim
         self._nesting = Nesting.of(request)
-        if self._nesting.route_class is route:  # The route's own dependency runs before the claim.
+        # A route class claims the key only in the endpoint's wrapper. The route's own adapter in transaction mode runs
+        # before that, and must already see that the key is taken.
+        if self._nesting.class_options is route:
             self._note_key()
 
     def _note_key(self) -> None:
@@ -64,10 +66,11 @@ class _Context:
     def pending_claim(self) -> _Claim | None:
         """Returns the function that claims the key, or None if there is no key or an outer adapter has claimed it.
 
+        Also registers the adapter with `Nesting`. On a conflict, it declares an outer attempt not performed.
         Raises the error of `_prepare`, or `ConfigurationError` if nested adapters conflict.
         """
         try:
-            self._nesting.check(self._request, self._route)
+            self._nesting.register(self._request, self._route)
         except ConfigurationError:
             if self.exchange and self.exchange.attempt:
                 self.exchange.attempt.not_performed()
@@ -112,7 +115,7 @@ class Protection(params.Depends):
         async def context(
             request: Request,
             tasks: BackgroundTasks,
-            owner: Annotated[object, Depends(scope)],
+            key_scope: Annotated[object, Depends(scope)],
             sent: Annotated[str | None, Depends(sent_key(route))],
             session: Annotated[object, Depends(session if route.attempt_pool is None else _nothing)],
         ) -> _Context:
@@ -120,7 +123,7 @@ class Protection(params.Depends):
             # Reading the body can need a thread, for which a handler that already occupies one must not wait.
             report = route.report(sent)
             try:
-                claim = await _prepare(route, report, request, owner, sent, session)
+                claim = await _prepare(route, report, request, key_scope, sent, session)
             except Exception as error:
                 return _Context(request, route, tasks, report, error)
             return _Context(request, route, tasks, report, claim)
@@ -149,7 +152,7 @@ async def _nothing() -> None:
 
 
 async def _prepare(
-    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: object
+    route: Route, report: Report, request: Request, key_scope: object, sent: str | None, session: object
 ) -> _Claim | None:
     """Reads the key and the fingerprint. Returns a function that claims the key, or None for an unprotected request."""
     if not route.applies(request.method, sent):
@@ -159,7 +162,7 @@ async def _prepare(
         raise setup_error("call Idempotency.init_app(app) before the application starts")
     exchange.report = report  # An invalid key is reported even if FastAPI rejects the request first.
     report.context = exchange.context
-    report.key = route.key(owner, sent)
+    report.key = route.key(key_scope, sent)
     if not report.key or not route.supports(source := EngineSource(lambda: session, route.attempt_pool)):
         exchange.report = None
         return None
@@ -204,5 +207,6 @@ async def _uninterrupted(claim: Coroutine[Any, Any, None]) -> None:
     A canceled statement may still commit, and would leave the key in progress. A finished claim can be released.
     """
     task = start_task(claim)
-    task.add_done_callback(lambda _: task.cancelled() or task.exception())  # Nobody may be left to read it.
+    # Retrieves the exception, which asyncio would log if the canceled request never reads it.
+    task.add_done_callback(lambda _: task.cancelled() or task.exception())
     await asyncio.shield(task)

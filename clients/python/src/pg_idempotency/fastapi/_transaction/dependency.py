@@ -42,23 +42,28 @@ def init_app(app: FastAPI) -> None:
 def dependency(route: Route, get_session: Callable[..., object], scope: Callable[..., object]) -> params.Depends:
     """Returns the dependency that protects routes with these options."""
     scheduling.install()
-    # Threads that wait for a connection must not occupy those that the connections' handlers need.
+    # Reservations wait for a connection in their own threads. On AnyIO's default threads, they could starve the
+    # handlers that have the connections. 40 is the size of AnyIO's default limiter.
     connecting = anyio.CapacityLimiter(40)
     inspected: Inspected = {}
 
     async def idempotent(
         request: HTTPConnection,
-        owner: Annotated[object, Depends(scope)],
+        key_scope: Annotated[object, Depends(scope)],
         session: Annotated[Any, Depends(get_session)],
         sent: Annotated[str | None, Depends(sent_key(route))],
         tasks: BackgroundTasks,
     ) -> AsyncIterator[None]:
-        """Enters `protecting`, or defers that until the adapter of the route class has run."""
+        """Enters `protecting`, or defers that if this is a route's own adapter inside that of a route class.
+
+        The route class's adapter counts as the outer one, so it must get the key first. But FastAPI calls it last,
+        after all permission checks. `_run_inner` in `_route_class.py` follows it, and enters the deferred work.
+        """
         if not isinstance(request, Request):  # A router's dependencies also run for its WebSockets.
             yield
             return
-        nesting, work = Nesting.of(request), protecting(request, owner, session, sent, tasks)
-        if nesting.route_class and nesting.route_class is not route:
+        nesting, work = Nesting.of(request), protecting(request, key_scope, session, sent, tasks)
+        if nesting.class_options and nesting.class_options is not route:
             nesting.deferred.append(work)
             yield
             return
@@ -67,7 +72,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
 
     @asynccontextmanager
     async def protecting(
-        request: Request, owner: object, session: Any, sent: str | None, tasks: BackgroundTasks
+        request: Request, key_scope: object, session: Any, sent: str | None, tasks: BackgroundTasks
     ) -> AsyncIterator[None]:
         """Reserves the key and yields to the handler, or raises `Replayed` if the key has a stored response.
 
@@ -75,7 +80,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         """
         exchange, nesting = Exchange.of(request), Nesting.of(request)
         try:
-            nesting.check(request, route)
+            nesting.register(request, route)
             if nesting.holder and exchange.reservation:
                 check_same_transaction(exchange.reservation.session, _sync_session(session), route_name(request.scope))
         except ConfigurationError as error:
@@ -87,9 +92,9 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         dependencies = Dependencies(request, idempotent)
         report = route.report(sent)
         try:
-            if reservation := _prepare(route, report, request, owner, sent, session):
+            if reservation := _prepare(route, report, request, key_scope, sent, session):
                 has_exit_code = dependencies.inspect(get_session, inspected)
-                exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and bool(route.mode)
+                exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and not route.is_legacy
                 identity = await fingerprint(request, route.max_request_bytes)
                 await _await_turn(request, exchange, reservation)
                 begin = partial(reservation.begin, identity, header(request, "accept-encoding"))
@@ -129,10 +134,10 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
 
 
 def _prepare(
-    route: Route, report: Report, request: Request, owner: object, sent: str | None, session: Any
+    route: Route, report: Report, request: Request, key_scope: object, sent: str | None, session: Any
 ) -> SessionReservation | None:
     """Checks the key and the session, and creates the reservation. Returns None for an unprotected request."""
-    report.key = route.key(owner, sent)
+    report.key = route.key(key_scope, sent)
     if not report.key:
         return None
     if isinstance(getattr(session, "registry", None), ThreadLocalRegistry):

@@ -132,6 +132,7 @@ class Exchange:
                 # Any await would let the next request block the loop on this transaction's locks.
                 result = self._locked(work)
             else:
+                # With a new limiter, a commit or rollback never waits for threads that are blocked on its locks.
                 limiter = limiter or anyio.CapacityLimiter(1)
                 result = await anyio.to_thread.run_sync(self._locked, work, limiter=limiter, abandon_on_cancel=True)
         return result
@@ -154,7 +155,7 @@ class Exchange:
     async def cancel(self) -> None:
         """Rolls back without waiting for the handler, whose thread cannot be stopped."""
         reservation = self.reservation
-        if not reservation or self.is_canceled or reservation.is_settled:
+        if not reservation or self.is_canceled or reservation.matches_response:
             return await self.close()
         self.is_canceled, self.timeout.deadline = True, math.inf
         reservation.guard.abandon()
@@ -222,7 +223,8 @@ class Exchange:
             else:
                 await self._complete(reservation)
         else:
-            # The handler's transaction has already ended. If it rolled back, no success may be sent.
+            # The guard has a connection only if the key was reserved. That transaction has already ended, and if it
+            # rolled back, no success may be sent.
             if reservation and reservation.guard.connection and is_start:
                 try:
                     reservation.check_status(message["status"])
@@ -258,7 +260,8 @@ class Exchange:
         response = http.Response(self.head["status"], decoded(self.head.get("headers", ())), bytes(self.body))
         # The session's dependency decides whether uncommitted writes would have survived without a key.
         keeps = keeps_writes_after(reservation.route, response.status)
-        # Background tasks precede the exit code, and should not run before the commit unless they must.
+        # FastAPI runs background tasks before a dependency's exit code, so waiting for that code would run them before
+        # COMMIT. If there are tasks, exit code alone is therefore no reason to wait.
         tasks = self.tasks
         expects_work = not reservation.raised and (keeps or (self.has_exit_code and not (tasks and tasks.tasks)))
         await self._finish(partial(reservation.finish, response, expects_work=expects_work))
@@ -308,7 +311,8 @@ class HoldResponses:
                 raise exchange.reservation.route.timeout_error()
             await exchange.release()
         except Exception as error:
-            # A held response may have committed, so only a request to retry can replace it.
+            # A held response may have committed, so only an error that tells the client to retry with the same key can
+            # replace it. Otherwise, errors are mapped only for a request that has used this package.
             if isinstance(classify(error), _NOT_FINAL) if exchange.held else exchange.maps_errors:
                 exchange.map_error(error)
             if not exchange.replacement:

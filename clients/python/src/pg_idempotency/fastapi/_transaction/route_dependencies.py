@@ -78,7 +78,7 @@ class Dependencies:
 
         If this misses a commit, the response still waits for it whenever the session has uncommitted writes.
         """
-        for each in list(self._walk(self._tree))[:-1]:
+        for each in list(self._walk(self._tree))[:-1]:  # The last entry is the handler itself.
             code = _generator_code(self.overrides.get(each.call, each.call))
             if not code or code is self.own.__code__:  # This also skips a nested adapter.
                 continue

@@ -151,7 +151,7 @@ async def _turn(pool: Pool, limit: int, timeout: float) -> AsyncIterator[None]:
     if (turns := _turns.get(None)) is None:
         _turns.set(turns := WeakKeyDictionary())
     semaphore = turns.setdefault(pool, anyio.Semaphore(limit))
-    # A handler may be waiting for this request, so the wait must end, as that for a connection does.
+    # A handler that holds a slot may itself be waiting for this request, so an unlimited wait could deadlock.
     with anyio.move_on_after(timeout) as waiting:
         await semaphore.acquire()
     try:

@@ -39,6 +39,7 @@ from ...errors import ConfigurationError
 from .._request import fingerprint, route_name
 from .teardown import send_after_teardown
 
+# Keys of request.environ. _THREAD identifies the request's own thread, and _RUNNING is present while the view runs.
 _RESERVATION = "pg_idempotency.reservation"
 _REPORT = "pg_idempotency.report"
 _IDENTITY = "pg_idempotency.fingerprint"
@@ -180,6 +181,7 @@ def _notice_error_handlers(app: Flask) -> None:
 
     Flask has no signal for an exception that it passes to an error handler.
     """
+    # Only the first caller gets its own object back, even if several threads arrive at once.
     if app.extensions.setdefault(__name__, first := object()) is not first:
         return
     handle = app.handle_user_exception
