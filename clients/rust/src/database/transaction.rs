@@ -93,7 +93,8 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     /// Starts a transaction with the statement `begin`, or a savepoint if sqlx already has a transaction.
     ///
-    /// A new transaction first commits the fence, a read-only default for the session, so that no rollback undoes it.
+    /// Where `CAN_FENCE` allows it, a new transaction first commits the fence, a read-only default for the session, so
+    /// that no rollback undoes it.
     pub async fn begin(connection: AnyConnection<'a>, begin: &str) -> Result<Self, Error> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let (id, outer) =

@@ -202,7 +202,7 @@ async function recover<Tx>(
       throw new InvalidArgumentError('decide must return { response }, RUN_AGAIN or NOT_YET');
     }
     // `is_freed` marks a released attempt in which no run has an unknown outcome. It is listed only after its client
-    // has had the time to retry, so it is abandoned.
+    // has had the time to retry, so it is abandoned instead of released again, unless `decide` has found a response.
     const [verdict, stored] = response
       ? toVerdict(response)
       : ([isTrue(row.is_freed) ? 'abandoned' : 'retry', NO_RESPONSE] as const);

@@ -19,7 +19,7 @@ class Capture:
         self.status, self._headers, self._limit = status, list(headers), limit
         declared = _by_name(self._headers).get("content-length", [""])[0].strip()
         self.length = 0 if status in WITHOUT_BODY else int(declared) if declared.isdecimal() else None
-        """The body's declared length in bytes, or None if it has none."""
+        """The body's length in bytes: 0 if the status allows no body, else Content-Length, or None without it."""
         self._body, self._size = bytearray(), 0
 
     def add(self, chunk: bytes) -> None:

@@ -192,7 +192,10 @@ class Run:
             await resolved(getattr(self.database.connection, method)())
 
     async def _complete(self, result: Result, record: Callable[[Any], Awaitable[object]] | None) -> Row:
-        """Runs `record` and stores the result in one transaction. If the connection is lost, retries once."""
+        """Runs `record` and stores the result in one transaction.
+
+        If an ORM's connection is lost, retries once, unless the callback has left a transaction open.
+        """
         database = self.database
         try:
             call = self.lease.finish(result)

@@ -98,7 +98,7 @@ class Reservation(ABC):
             if self.committed_work().writes:
                 return
             # The guard has seen no write, but misses those of functions, COPY and callproc(), so the server is asked.
-            # That query is skipped if the status is known to be an error and the guard has seen no function call.
+            # That query is skipped if the status is known to be an error and `calls` counts no possible write.
             if (status and not self.committed_work().calls) or not self._has_writes():
                 self.close()
                 self.lost_writes = False

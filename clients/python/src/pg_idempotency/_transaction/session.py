@@ -244,9 +244,10 @@ class SessionReservation(Reservation):
                 self._unsaved = None
 
     def _yield_to_application(self, is_rollback: bool) -> bool:
-        """Lets clean-up or an error handler roll back or write on a second connection. Returns False for other code.
+        """Returns whether to permit a rollback, or else a write on a second connection.
 
-        To permit a rollback, it stops the guard. To permit a write, it may first roll back the request.
+        A rollback is permitted after an exception or while the response is held, and stops the guard. A write is
+        permitted only in the context that handles an exception, and may first roll back the request.
         """
         if is_rollback and (self.raised or self.held):
             self.guard.is_watching = False
@@ -358,7 +359,7 @@ class SessionReservation(Reservation):
             raise
 
     def _confirm_outer_commit(self, response: Response) -> None:
-        """Checks that the application has committed its transaction, which contains the stored response."""
+        """Commits the application's block if it is still open, and checks that the stored response has survived."""
         if self.block and self.block.is_active:  # Middleware has begun it, and would commit after the response.
             self._commit_transaction()
         self.guard.check()

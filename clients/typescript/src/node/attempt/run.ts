@@ -9,12 +9,12 @@
 // 2. The handler responds and keeps running. The last bytes wait for up to GRACE_MS, and the outcome is recorded when
 //    the handler returns. If it has failed by then, the response is not stored.
 // 3. The handler fails before it responds. The error handler's response counts as the handler's, as in 1.
-// 4. Middleware responds, for example after a timeout. That response is sent, but not stored. A response of uncertain
-//    origin is treated the same way if the handler keeps running or fails.
+// 4. Middleware responds before the handler has handed over a result or an error, for example after a timeout. That
+//    response is sent, but not stored. Neither is one of uncertain origin, if the handler keeps running or fails.
 // 5. The response fails, is replaced, or does not end in time after a disconnect. Nothing is stored.
 //
-// The second argument of `claim.finish` says whether the handler has certainly stopped. Only then may a retry run a
-// repeatable operation again.
+// The second argument of `claim.finish` says whether the handler has certainly stopped. Only then, or after
+// `notPerformed`, may a retry run a repeatable operation again.
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
 import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from '../../attempt/claim.js';

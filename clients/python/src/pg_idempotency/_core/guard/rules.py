@@ -66,7 +66,7 @@ class Guard:
         """The latest statement, apart from plain reads, is a write."""
         self.work = Work()
         self.called: set[str] = set()
-        """The functions in the statements that `work.calls` counts, and "" for a command that is not a query."""
+        """The functions behind `work.calls`, and "" for a write without rows or an unknown command."""
         self.driver_connection: Any = None
         self.before_write: Callable[[], None] | None = None
         """Is called before a statement that a rollback would undo: a write, a lock, a setting or a function call."""

@@ -224,7 +224,7 @@ class Exchange:
                 await self._complete(reservation)
         else:
             # The guard has a connection only if the key was reserved. That transaction has already ended, and if it
-            # rolled back, no success may be sent.
+            # rolled back the handler's writes, no success may be sent.
             if reservation and reservation.guard.connection and is_start:
                 try:
                     reservation.check_status(message["status"])
