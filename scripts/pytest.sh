@@ -13,7 +13,6 @@ install_pytest() {
     cp tests/requirements.txt "$TOOLS/pytest"
 }
 setup_python
-mkdir -p "$TOOLS"
 locked pytest install_pytest
 # Without -c, pytest would search for its configuration near the path that follows --pg-config.
 PYTHONPATH=$TOOLS/pytest PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' \

@@ -65,7 +65,7 @@ web_database() {
 # ---- the Python package's own tests, and the recipes ----
 
 # in_python FOLDER MODULE ARGUMENT...: runs a Python module with only the dependencies in $WEB/FOLDER.
-in_python() { PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -S -m "${@:2}"; }
+in_python() { PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"; }
 python_packages() {
     when_changed web_python_dependencies tests/conformance/requirements.txt &&
         when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt

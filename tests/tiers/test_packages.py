@@ -52,7 +52,7 @@ class TestPython:
 
     @pytest.mark.package_lint
     def test_layers(self, sh):
-        command = 'PYTHONPATH=src:$WEB/python python3 -B -S "$WEB/python/bin/lint-imports" --no-cache'
+        command = 'PYTHONPATH=src:$WEB/python python3 -B "$WEB/python/bin/lint-imports" --no-cache'
         sh.run(f"cd clients/python; {command}", expect=r"Contracts: [1-9]\d* kept")
 
     @pytest.mark.exhaustive

@@ -56,6 +56,11 @@ def test_results(tmp_path, monkeypatch, options, counts, status, text):
     assert result.stdout.strip().endswith(counts) and text in result.stdout + result.stderr
 
 
+def test_system_packages_are_hidden(sh):
+    code = "import importlib.metadata as m, pip; print(*{each.name for each in m.distributions()})"
+    assert sh.run('setup_python; python3 -c "$1"', code) == ""
+
+
 def test_wait_for(sh):
     """It continues after a failed command, and ends the script at its limit."""
     code = """. tests/harness/assertions.sh
