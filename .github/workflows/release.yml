@@ -21,6 +21,7 @@ jobs:
     timeout-minutes: 5
     outputs:
       version: ${{ steps.version.outputs.version }}
+      majors: ${{ steps.majors.outputs.majors }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - name: Check that the tag matches the version, and that the version is new
@@ -31,6 +32,18 @@ jobs:
           python3 scripts/release/metadata.py "$tag" "$REPOSITORY_URL"
           scripts/release/unpublished.sh "${tag#v}"
           echo "version=${tag#v}" >>"$GITHUB_OUTPUT"
+      # The Dockerfile's base image gets this tag only when 19 is generally available. A library that was built for a
+      # prerelease might not work with the final server.
+      - name: Choose the PostgreSQL versions of the Debian packages and images
+        id: majors
+        run: |
+          majors='"15", "16", "17", "18"'
+          if docker manifest inspect docker.io/library/postgres:19-trixie >/dev/null; then
+            majors+=', "19"'
+          else
+            echo "::warning::Could not find postgres:19-trixie, so this release has no binaries for PostgreSQL 19."
+          fi
+          echo "majors=[$majors]" >>"$GITHUB_OUTPUT"
       - name: Report the destinations that are not enabled
         env:
           PUBLISH_PGXN: ${{ vars.PUBLISH_PGXN == 'true' }}
@@ -53,7 +66,7 @@ jobs:
     needs: version
     strategy:
       matrix:
-        pg: ["15", "16", "17", "18", "19"]
+        pg: ${{ fromJSON(needs.version.outputs.majors) }}
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     # A package built on Debian 12 also installs on later releases.
@@ -79,7 +92,7 @@ jobs:
     needs: version
     strategy:
       matrix:
-        pg: ["15", "16", "17", "18", "19"]
+        pg: ${{ fromJSON(needs.version.outputs.majors) }}
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     timeout-minutes: 30
@@ -268,12 +281,12 @@ jobs:
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.auth.outputs.token }}
   publish_images:
-    needs: release
+    needs: [version, release]
     if: vars.PUBLISH_IMAGES == 'true'
     strategy:
       fail-fast: false
       matrix:
-        pg: ["15", "16", "17", "18", "19"]
+        pg: ${{ fromJSON(needs.version.outputs.majors) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     environment: ghcr
