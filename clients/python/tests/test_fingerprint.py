@@ -83,12 +83,16 @@ def test_generated_json(generator):
 def test_limits_of_json():
     bodies = [b"", b"NaN", b"[-Infinity]", b"\xef\xbb\xbf1", b'"\xed\xa0\x80"', b'{"a":"\xff","a":1}', b"[1,]", b"01"]
     bodies += [b'"%b"' % (unit * 70000) for unit in (b"a", "é".encode(), rb"\ud83d\ude00", rb"\\u")]
-    for depth in (198, 199, 200, 201, 300, 5000):
+    for depth in (198, 199, 200, 201, 300):
         for inner in (b"", b"1", b"1,1", b"[],1", b'{"a":1}', b"{}"):
             nested = b"[" * depth + inner + b"]" * depth
             bodies += [nested, b'{"a":%b,"a":1}' % nested]
     for body in bodies:
         assert body_digest(JSON, body) == reference(JSON, body), body[:300]
+    # The reference cannot decide these, because the depth at which the json module fails depends on Python's version.
+    nested = b"[" * 5000 + b"]" * 5000
+    for body in nested, b'{"a":%b,"a":1}' % nested:
+        assert body_digest(JSON, body) == "bytes:" + sha256(body).hexdigest()
 
 
 def test_small_documents_agree_with_the_incremental_parser(monkeypatch):

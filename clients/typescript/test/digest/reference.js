@@ -28,8 +28,9 @@ export function json(body) {
     const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(body);
     JSON.parse(text);
     // JSON.parse rounds numbers, so they are turned into strings. A prefix distinguishes the two.
+    // Strings are hex-encoded, because Node.js 26 can mistake a name that has an escape for one that it parsed earlier.
     const tagged = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) =>
-      token.startsWith('"') ? `"s${token.slice(1)}` : `"n${token}"`,
+      token.startsWith('"') ? `"s${Buffer.from(JSON.parse(token), 'utf16le').toString('hex')}"` : `"n${token}"`,
     );
     return `json:${sha256(canonical(JSON.parse(tagged), 0))}`;
   } catch {
@@ -41,7 +42,8 @@ function canonical(value, depth) {
   if (depth > 200) throw new RangeError('nested too deeply');
   if (typeof value === 'string') {
     if (value.startsWith('n')) return value.slice(1);
-    return JSON.stringify(value.slice(1)).replace(/[^ -~]/g, (unit) => `\\u${hex(unit, 4)}`);
+    const string = Buffer.from(value.slice(1), 'hex').toString('utf16le');
+    return JSON.stringify(string).replace(/[^ -~]/g, (unit) => `\\u${hex(unit, 4)}`);
   }
   if (Array.isArray(value)) return `[${value.map((element) => canonical(element, depth + 1)).join(',')}]`;
   if (value === null || typeof value !== 'object') return JSON.stringify(value);
