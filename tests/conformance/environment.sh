@@ -64,13 +64,21 @@ web_database() {
 
 # ---- the Python package's own tests, and the recipes ----
 
-# in_python FOLDER MODULE ARGUMENT...: runs a Python module with only the dependencies in $WEB/FOLDER.
-in_python() { PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"; }
+# in_python FOLDER[:FOLDER] MODULE ARGUMENT...: runs a Python module with the dependencies in those folders of $WEB.
+in_python() {
+    PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
+}
 python_packages() {
     when_changed web_python_dependencies tests/conformance/requirements.txt &&
         when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt
 }
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
+# Another version of Python can share $WEB/python, except for the packages that do not work without their compiled code.
+python_compiled_packages() { when_changed python_compiled_dependencies tests/conformance/{requirements.txt,environment.sh}; }
+python_compiled_dependencies() {
+    pip_folder "$WEB/python_compiled" -c "$ROOT/tests/conformance/requirements.txt" \
+        asyncpg greenlet psycopg-binary psycopg2-binary pydantic-core
+}
 recipes_packages() { when_changed recipes_dependencies tests/recipes/requirements.txt; }
 recipes_dependencies() { pip_folder "$WEB/recipes" -r "$ROOT/tests/recipes/requirements.txt"; }
 recipes_node_packages() { when_changed recipes_node_dependencies tests/recipes/package-lock.json; }

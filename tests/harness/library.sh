@@ -28,6 +28,14 @@ unpack() {
         { apt-get download -q "$1" || { apt-get update -q && apt-get download -q "$1"; }; } &&
         dpkg-deb --extract "$1"_*.deb . && rm "$1"_*.deb
 }
+# use_conda PACKAGE[=VERSION]: puts that package of conda-forge first on the PATH. Without conda, the test is skipped.
+use_conda() {
+    local prefix=$TOOLS/${1/=/-}
+    [ -e "$prefix/.complete" ] || conda_program >/dev/null || skip "$1 needs micromamba, mamba or conda on the PATH"
+    locked "conda-$1" conda_once "$prefix" "$1"
+    PATH=$prefix/bin:$PATH
+}
+conda_once() { [ -e "$1/.complete" ] || { rm -rf "$1" && conda_create "$@" && touch "$1/.complete"; }; }
 need_node() { have_node || skip "Node.js 20 or later and npm are required"; }
 # need_component rustfmt|clippy
 need_component() {

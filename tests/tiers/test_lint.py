@@ -65,11 +65,7 @@ class TestSource:
         assert not [path for path in shell_scripts() if pipe.search((ROOT / path).read_text())]
 
     def test_workflows(self, sh):
-        code = """PATH=$PATH:$TOOLS/actionlint/bin
-                  have actionlint || conda_program || skip 'neither actionlint nor conda is on the PATH'
-                  have actionlint || conda_create "$TOOLS/actionlint" actionlint
-                  actionlint .github/workflows/*.yml"""
-        sh.run(code)
+        sh.run("have actionlint || use_conda actionlint; actionlint .github/workflows/*.yml")
 
     def test_install_script(self, sh, installation):
         sh.run("bash tests/harness/lint/install_script.sh")

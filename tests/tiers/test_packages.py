@@ -2,11 +2,17 @@
 
 import pytest
 
+# The newest Python and the newest LTS release of Node.js. All other tests use the runtimes on the PATH.
+USE_NEWEST_PYTHON = "use_conda python=3.15; setup_python; python3 --version"
+USE_NEWEST_NODE = "use_conda nodejs=26; node --version"
+
 PYTHON = {
     "sql_edition/newest": "python pytest",
     "extension/oldest": "python_oldest pytest --ignore tests/test_fingerprint.py",
     "extension/drivers": "python pytest tests/test_core.py",
 }
+# Some releases, such as Django 6, install only on a newer Python.
+LATEST_RELEASES = {"latest_releases": "python3 --version", "newest_runtime/latest_releases": USE_NEWEST_PYTHON}
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
     "extension/oldest": "npm run test:oldest",
@@ -14,6 +20,11 @@ TYPESCRIPT = {
     " test/attempt/{claims,function,unsettled,recover}.test.js",
     "extension/pgbouncer": 'CLIENTS_INSTALL=1 "$ROOT/tests/clients/pgbouncer/pooled"'
     " node test/round-trips/pgbouncer.js",
+}
+TYPESCRIPT_ON_NEWEST_NODE = {
+    "newest_runtime/adapters": "node --test --test-reporter=spec --test-name-pattern='every write is protected'"
+    " test/applications/applications.test.js",
+    "newest_runtime/all": TYPESCRIPT["sql_edition/all"],
 }
 RUST = {
     "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
@@ -29,8 +40,9 @@ RUST_TESTS = {
 
 
 def configurations(suite):
-    """Only LONG=1 repeats a package's tests with the oldest supported libraries."""
-    return [pytest.param(name, marks=[pytest.mark.exhaustive] * name.endswith("/oldest")) for name in suite]
+    """Only LONG=1 repeats a package's tests with the oldest supported libraries, or on the newest runtime."""
+    repeats = "extension/oldest", "newest_runtime/all"
+    return [pytest.param(name, marks=[pytest.mark.exhaustive] * (name in repeats)) for name in suite]
 
 
 @pytest.mark.python
@@ -55,16 +67,24 @@ class TestPython:
         command = 'PYTHONPATH=src:$WEB/python python3 -B "$WEB/python/bin/lint-imports" --no-cache'
         sh.run(f"cd clients/python; {command}", expect=r"Contracts: [1-9]\d* kept")
 
+    @pytest.mark.one_version
+    @pytest.mark.parametrize("name", ["newest_runtime/adapters"])
+    def test_adapters(self, sh, database, name):
+        code = f"""{USE_NEWEST_PYTHON}; python_compiled_packages; cd clients/python
+                   in_python python_compiled:python pytest tests/test_deferred_annotations.py"""
+        sh.run(code, EDITION="extension", expect=r"\d passed")
+
     @pytest.mark.exhaustive
     @pytest.mark.one_version
-    def test_latest_releases(self, sh, database):
+    @pytest.mark.parametrize("name", LATEST_RELEASES)
+    def test_latest_releases(self, sh, database, name):
         """The package has no upper bounds, and uses private names of these libraries."""
-        code = """cd clients/python; rm -rf "$WEB/python_latest"
-                  python3 -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
-                      --target "$WEB/python_latest" -r tests/requirements-latest.txt
-                  python3 -m pip freeze --path "$WEB/python_latest"
-                  in_python python_latest pytest --ignore tests/test_fingerprint.py"""
-        sh.run(code, EDITION="sql_edition", expect=r"\d passed")
+        code = f"""{LATEST_RELEASES[name]}; cd clients/python; rm -rf "$WEB/$1"
+                   python3 -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
+                       --target "$WEB/$1" -r tests/requirements-latest.txt
+                   python3 -m pip freeze --path "$WEB/$1"
+                   in_python "$1" pytest"""
+        sh.run(code, name, EDITION="sql_edition", expect=r"\d passed")
 
 
 @pytest.mark.typescript
@@ -76,6 +96,13 @@ class TestTypeScript:
     @pytest.mark.parametrize("name", configurations(TYPESCRIPT))
     def test_suite(self, sh, database, name):
         sh.run(f'cd "$TYPESCRIPT"; {TYPESCRIPT[name]}', EDITION=name.partition("/")[0], expect="pass [1-9]")
+
+    @pytest.mark.one_version
+    @pytest.mark.parametrize("name", configurations(TYPESCRIPT_ON_NEWEST_NODE))
+    def test_newest_runtime(self, sh, database, name):
+        code = f'{USE_NEWEST_NODE}; cd "$TYPESCRIPT"; {TYPESCRIPT_ON_NEWEST_NODE[name]}'
+        # Node.js reports one passed test for a file in which no name matches.
+        sh.run(code, EDITION="sql_edition", expect=r"pass \d\d")
 
     @pytest.mark.package_lint
     def test_lint(self, sh):

@@ -1,6 +1,7 @@
 """Disconnects, timeouts and held responses under ASGI, with a server whose every step the test controls."""
 
 import asyncio
+import inspect
 import threading
 from contextvars import ContextVar
 from types import SimpleNamespace
@@ -107,7 +108,7 @@ def serve(case, kind, view, middleware=None, **options):
         async def asynchronous(_):
             return await view(kinds)
 
-        handler = asynchronous if asyncio.iscoroutinefunction(view) else lambda _: view(kinds)
+        handler = asynchronous if inspect.iscoroutinefunction(view) else lambda _: view(kinds)
         route(idempotent(scope=lambda _: case.scope, **options)(handler))
         return ASGIHandler()
     kinds = SimpleNamespace(plain=fastapi.Response, stream=StreamingResponse)
@@ -117,7 +118,7 @@ def serve(case, kind, view, middleware=None, **options):
     async def endpoint():
         return await view(kinds)
 
-    app.post("/")(protection()(endpoint if asyncio.iscoroutinefunction(view) else lambda: view(kinds)))
+    app.post("/")(protection()(endpoint if inspect.iscoroutinefunction(view) else lambda: view(kinds)))
     if kind == "fastapi with tasks":
         timeout = fastapi.Response(status_code=429)
         app.middleware("http")(lambda request, call_next: with_timeout(call_next(request), timeout))

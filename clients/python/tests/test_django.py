@@ -195,18 +195,7 @@ def test_purge_command(database):
 def test_pytest_fixture_without_migrations(database):
     """The project's tests use the same key, and one of them commits it."""
     project = Path(__file__).parent / "django_project"
-    command = [
-        sys.executable,
-        "-S",
-        "-m",
-        "pytest",
-        "-c",
-        os.devnull,
-        "-p",
-        "no:cacheprovider",
-        "--confcutdir",
-        project,
-    ]
+    command = [sys.executable, "-m", "pytest", "-c", os.devnull, "-p", "no:cacheprovider", "--confcutdir", project]
     path = os.pathsep.join([str(project), *sys.path])
     command += ["--rootdir", project, "--ds=project_settings", "--nomigrations", "checks.py"]
     subprocess.run(command, cwd=project, env=os.environ | {"PYTHONPATH": path, "PYTEST_ADDOPTS": ""}, check=True)

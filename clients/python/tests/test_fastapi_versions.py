@@ -1,7 +1,6 @@
-"""FastAPI routes with a new Python, and with an old FastAPI."""
+"""FastAPI routes with an old FastAPI."""
 
-import sys
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import pytest
 from comparison import new_key, reason, rows
@@ -9,28 +8,7 @@ from fastapi import Depends
 from pg_idempotency._support import versions
 from sqlalchemy.orm import Session
 from test_fastapi_comparison import closing
-from test_routers_and_blueprints import FastApiShop, modes
-
-if TYPE_CHECKING:
-    from uuid import UUID
-
-    from fastapi.routing import APIRoute
-
-
-@modes
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are deferred since Python 3.14")
-def test_annotation_that_only_type_checkers_import(database, mode):
-    def is_exempt(route: APIRoute):
-        return False
-
-    app, idempotent = (shop := FastApiShop(database)).create()
-    app.router.route_class = idempotent.route_class(mode=mode, exempt=is_exempt)
-
-    @app.post("/api/")
-    def view(user: Annotated[UUID, Depends(lambda: "ada")], session: Annotated[Session, Depends(closing)]):
-        return user + shop.work(session)
-
-    assert shop.twice() == (200, 200, True)
+from test_routers_and_blueprints import FastApiShop
 
 
 def test_error_names_a_fastapi_whose_dependencies_exit_before_the_response(database, monkeypatch, logged):

@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 import signal
+import site
 import socket
 import subprocess
 import sys
@@ -43,15 +44,20 @@ def command(server, listener):
     if name == "uwsgi":
         if not shutil.which("uwsgi"):
             pytest.skip("needs Debian's packages uwsgi-core and uwsgi-plugin-python3")
-        return [name, "--plugin", "python3", "--need-app", *arguments, *extra, "--http-socket", f"fd://{listener}"]
+        uwsgi = [name, "--plugin", "python3"]
+        embedded = subprocess.run([*uwsgi, "--python-version"], capture_output=True, text=True).stdout.strip()
+        if not embedded.startswith("{}.{}.".format(*sys.version_info)):
+            pytest.skip(f"uWSGI embeds Python {embedded}, which cannot load this Python's compiled packages")
+        return [*uwsgi, "--no-site", "--need-app", *arguments, *extra, "--http-socket", f"fd://{listener}"]
     pytest.importorskip(name)
     address = ["--fd", str(listener)] if name == "uvicorn" else ["--bind", f"fd://{listener}", "--no-control-socket"]
-    return [sys.executable, "-S", "-m", name, *arguments, *extra, *address]
+    return [sys.executable, "-m", name, *arguments, *extra, *address]
 
 
 @contextmanager
 def serving(server, app, scope, log):
-    path = os.pathsep.join([str(HERE), str(HERE.parent / "src"), os.environ.get("PYTHONPATH", "")])
+    libraries = [os.environ.get("PYTHONPATH", ""), *site.getsitepackages()]  # uWSGI has its own interpreter.
+    path = os.pathsep.join([str(HERE), str(HERE.parent / "src"), *libraries])
     with socket.create_server(("127.0.0.1", 0)) as listener, log.open("w") as output:
         process = subprocess.Popen(
             command(server, listener.fileno()),

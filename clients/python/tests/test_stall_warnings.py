@@ -78,7 +78,7 @@ def test_read_on_the_pool_of_django(database, logged, is_pooled):
     ],
 )
 def test_gevent(database, framework, setup, remedy):
-    command = [sys.executable, "-S", Path(__file__).with_name("gevent_app.py"), framework, setup]
+    command = [sys.executable, Path(__file__).with_name("gevent_app.py"), framework, setup]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
     result = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=300)
     assert result.stdout.split() == ["201", "201"], result.stderr
