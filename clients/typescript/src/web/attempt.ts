@@ -1,7 +1,7 @@
 // Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
 import { BodyCopy } from '../attempt/body-copy.js';
 import { type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
-import { within } from '../support/timers.js';
+import { inNextTurn, within } from '../support/timers.js';
 import { ignore } from '../support/warnings.js';
 import { toResponse } from './response.js';
 
@@ -12,7 +12,9 @@ export async function substitute(
 ): Promise<Response | undefined> {
   const replacement = claim.substitute(status, headers ?? []);
   if (!replacement) return undefined;
-  body?.cancel().catch(ignore);
+  // On Node.js 26, a CompressionStream that is canceled in the turn that created it blocks the event loop for as long
+  // as its source has data ready.
+  inNextTurn(() => body?.cancel().catch(ignore));
   await claim.finish(NO_RESPONSE, /* hasStopped */ false);
   return toResponse(replacement);
 }
