@@ -13,6 +13,7 @@ def describe(wrapper: Any, route: Route) -> None:
 
     Takes effect only if the view is later registered as an operation.
     """
+    from ninja.signature.utils import get_typed_signature
     from ninja.utils import contribute_operation_callback
 
     def extend(operation: Any) -> None:
@@ -30,7 +31,10 @@ def describe(wrapper: Any, route: Route) -> None:
 
     # django-ninja would look up postponed annotations in the wrapper's module.
     with suppress(Exception):
-        wrapper.__signature__ = inspect.signature(wrapper, eval_str=True)
+        try:
+            wrapper.__signature__ = inspect.signature(wrapper, eval_str=True)
+        except NameError:  # One annotation is imported under TYPE_CHECKING. The others must still be resolved.
+            wrapper.__signature__ = get_typed_signature(inspect.unwrap(wrapper))
     contribute_operation_callback(wrapper, extend)
 
 
