@@ -29,8 +29,8 @@ check 'the SQL edition is recorded' "$(git show HEAD:sql/hosted/idempotency.sql 
 check 'the checksums match' 7 "$(cd "$frozen" && sha256sum --check SHA256SUMS | grep -c ': OK$')"
 check 'the C symbols stay tested' 1 "$(grep -c "$frozen/idempotency--$version.sql" src/server_tests.rs)"
 check 'the update script is empty' '' "$(grep -E '^CREATE ' "sql/idempotency--$version--98.7.6.sql")"
-for file in Cargo.* META.json package.json README.md CHANGELOG.md docs/install.md clients/*/*; do
+for file in Cargo.* META.json package.json README.md CHANGELOG.md docs/containers.md clients/*/*; do
     check "$file has the next version" yes "$(succeeds grep -qF 98.7.6 "$file")"
 done
 check 'no file has the previous version' '' \
-    "$(grep -lF "$version" Cargo.toml META.json package.json docs/install.md clients/*/*.toml clients/*/package.json)"
+    "$(grep -lF "$version" Cargo.toml META.json package.json docs/{install,containers}.md clients/*/*.toml clients/*/package.json)"

@@ -44,6 +44,10 @@ check 'links that do not' \
 seq 401 >"$TREE/docs/reference.md"
 check 'a page that is too long' 'docs/reference.md: 401 lines, and 400 are the limit' "$(said links | tr '|' '\n' | tail -n 1)"
 rm "$TREE/docs/reference.md"
+mkdir -p "$TREE/examples/one"
+echo '[a](#gone)' >"$TREE/examples/one/README.md"
+check_match "an example's links" 'examples/one/README.md line 1: no heading' "$(said links)"
+rm -r "$TREE/examples"
 
 mkdir "$WORK/programs"
 pages session second/did-it-commit "$WORK/programs" >"$WORK/session"
