@@ -13,7 +13,6 @@ def describe(wrapper: Any, route: Route) -> None:
 
     Takes effect only if the view is later registered as an operation.
     """
-    from ninja.signature.utils import get_typed_signature
     from ninja.utils import contribute_operation_callback
 
     def extend(operation: Any) -> None:
@@ -34,6 +33,8 @@ def describe(wrapper: Any, route: Route) -> None:
         try:
             wrapper.__signature__ = inspect.signature(wrapper, eval_str=True)
         except NameError:  # One annotation is imported under TYPE_CHECKING. The others must still be resolved.
+            from ninja.signature.utils import get_typed_signature
+
             wrapper.__signature__ = get_typed_signature(inspect.unwrap(wrapper))
     contribute_operation_callback(wrapper, extend)
 
