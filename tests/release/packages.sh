@@ -20,8 +20,8 @@ check "package.sh checks with the twine of the workflow's PyPI action" \
     "$(sed -n 's/.*gh-action-pypi-publish@.* # //p' $workflow)" \
     "$(grep -oP 'gh-action-pypi-publish \Kv[0-9.]+' scripts/release/package.sh)"
 check 'a rehearsal creates no release' "    if: github.event_name == 'push'" "$(grep -A2 '^  release:' $workflow | grep if:)"
-check 'every publishing job needs the release' '    needs: release' \
-    "$(sed -n '/^  publish_/{n;p}' $workflow | sort -u)"
+check 'every publishing job needs the release' release \
+    "$(sed -nE '/^  publish_/{n; s/^ +needs: .*\brelease\b.*/release/; p}' $workflow | sort -u)"
 
 # unpublished HOST STATUS: runs the script with a mock curl, for which HOST returns STATUS and other hosts return 404.
 unpublished() (
