@@ -50,7 +50,7 @@ sources() {
 demo() {
     LOG=$LOGS/bare-$name.log
     inside "$TREE" "$1" "cd ~/idempotency && make demo" >"$LOG" 2>&1 </dev/null &&
-        grep -q '^Done: each of the .* answers above was checked' "$LOG"
+        grep -q "^Next, run 'make shell'" "$LOG"
 }
 
 # install [OPTION] PACKAGE...: installs Debian packages in the tree.
