@@ -9,5 +9,5 @@ def send_invitation(email: str) -> None:
 
 
 def enqueue_receipt(order_id: int) -> None:
-    """Stands in for a job queue, whose worker reads the order on another connection."""
+    """Stands in for a job queue outside this database, whose worker reads the order on another connection."""
     print(f"receipt enqueued for order {order_id}", flush=True)

@@ -12,7 +12,7 @@ export async function placeOrder(customer: string, item: string): Promise<{ id: 
 
 const workerPool = new pg.Pool().on('error', console.error);
 
-/** Stands in for a job queue, whose worker sees only committed rows. */
+/** Stands in for a job queue outside this database, whose worker sees only committed rows. */
 export async function enqueuePacking(order: number): Promise<void> {
   const { rows } = await workerPool.query('SELECT customer FROM orders WHERE id = $1', [order]);
   console.log(rows.length ? `packing for ${rows[0].customer}` : `order ${order} is missing`);

@@ -4,8 +4,8 @@
 
 WEB=$TARGET/conformance
 WEB_TREE=$WEB/node/tree
-WEB_SOURCES=(LICENSE package.json clients docs/{payments,recovery}.md examples/{http,jobs} sql/hosted/idempotency.sql
-    tests/conformance tests/upgrade)
+WEB_SOURCES=(LICENSE package.json clients docs/{http,payments,recovery}.md examples/{http,jobs}
+    sql/hosted/idempotency.sql tests/conformance tests/upgrade)
 
 have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; }
 
