@@ -1,4 +1,4 @@
-// Stands in for real authentication and permissions in the examples that protect a whole application.
+// Stands in for real authentication and permissions in *_single.ts and *_whole.ts.
 
 /** The bearer token is the customer's name. */
 export const customerOf = (authorization?: string | null): string => authorization?.replace('Bearer ', '') ?? '';

@@ -54,7 +54,7 @@ const ROUTES: Record<string, Handler | undefined> = {
 };
 
 /** For the application's tests. */
-export function appWithKeys(request: Request) {
+export function withKey(request: Request) {
   if (!request.headers.has('Idempotency-Key')) request.headers.set('Idempotency-Key', crypto.randomUUID());
-  return app(request);
+  return request;
 }

@@ -1,4 +1,4 @@
-"""The section "Protect a whole application" of each Node framework's page."""
+"""The sections "Protect a single route" and "Protect a whole application" of each Node framework's page."""
 
 import http.client
 import json
@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 import shop
+from manual import send_twice
 from support import EXAMPLES, HERE, until
 
 pytestmark = [pytest.mark.only("express"), pytest.mark.once, pytest.mark.direct]
@@ -76,6 +77,18 @@ def ada(request, ports, database, stripe):
     yield customer
     database.execute("DELETE FROM idempotency.idempotency_record WHERE scope = %s", [customer.name])
     database.execute("DELETE FROM payments WHERE customer = %s", [customer.name])
+
+
+@pytest.mark.parametrize("variant", ["+single", "", "+keys"])
+def test_request_sent_twice_writes_one_row(ada, ports, variant):
+    url = f"http://127.0.0.1:{ports[ada.framework + variant]}" + "/api" * (ada.framework == "express")
+    assert (send_twice(url, ada.name), ada.count()) == ([(201, False), (201, True)], 1)
+
+
+@pytest.mark.parametrize("ada", ["express", "fastify", "nestjs", "hono"], indirect=True)
+def test_other_routes_ignore_the_key(ada):
+    responses = [ada.post("/unprotected", server=f"{ada.framework}+single", item="lamp") for _ in range(2)]
+    assert (responses, ada.count()) == ([(201, False)] * 2, 2)
 
 
 def test_replay_skips_only_the_checks_after_the_adapter(ada):
