@@ -1,11 +1,12 @@
-"""docs/reference-views.md, "What is stored": who can read each item, and what erasure leaves."""
+"""docs/reference-views.md: who can read each stored item, what erasure leaves, and tables that refer to records."""
 
+import re
 import uuid
 
 import psycopg
 import pytest
-from faults import value
-from manual import run
+from faults import count, value
+from manual import run, section
 
 KEY = "'7', 'call:v1', 'key-1'"
 CALLS = [
@@ -20,6 +21,13 @@ CALLS = [
 ]
 BODIES = {"secret message", "secret request", "secret response", "123456789"}
 KEYS = {"key-1", "key-2", "key-3"}
+# For each table of records: its operation, the column at which the retention starts, and a call that adds a record.
+RECORDS = {
+    "request_result": ("debit:v1", "created_at", "debit_once(7, 'k', 1)"),
+    "processed_message": ("consume:v1", "processed_at", "consume_once('7', gen_random_uuid(), 7, 1)"),
+    "accepted_message": ("accept:v1", "accepted_at", "accept_message('7', 'k')"),
+    "idempotency_record": ("call:v1", "completed_at", f"run_sql_once({KEY}, '1', 'SELECT 1')"),
+}
 
 
 @pytest.fixture
@@ -61,3 +69,21 @@ def test_access(database, readable, access, relation, items):
     assert readable(relation) == items
     with pytest.raises(psycopg.errors.InsufficientPrivilege):
         readable("idempotency_provider_secret")
+
+
+@pytest.mark.parametrize("name", RECORDS)
+def test_purge_with_the_advised_foreign_keys(database, name):
+    table, (operation, time, call) = f"idempotency.{name}", RECORDS[name]
+    actions = re.findall(r"`(ON DELETE [A-Z ]+)`", section("reference-views.md", "Tables")) or [""]
+    query = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = %s::regclass AND contype = 'p'"
+    foreign_key = value(database, query, table).replace("PRIMARY", "FOREIGN")
+    database.execute(f"""INSERT INTO idempotency.account VALUES (7, 1000); SELECT idempotency.{call};
+        SELECT idempotency.configure_operation('{operation}', '{{"retention": "2 days"}}')""")
+    database.execute(f"UPDATE {table} SET {time} = now() - interval '9 days'")
+    for index, action in enumerate(actions):
+        database.execute(f"""CREATE TABLE remark_{index} AS TABLE {table};
+            ALTER TABLE remark_{index} ADD {foreign_key} REFERENCES {table} {action}""")
+    database.execute("CALL idempotency.purge_idempotency()")
+    assert count(database, table) == 0
+    for index, action in enumerate(actions):
+        assert count(database, f"remark_{index}") == ("CASCADE" not in action)
