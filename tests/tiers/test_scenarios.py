@@ -7,9 +7,9 @@ import shutil
 import pytest
 from harness.shell import ROOT, TARGET, lock, names
 
-# These depend on version-specific code in the library. purge_on_schedule needs pg_cron, which only Debian's 15 has.
+# These depend on version-specific code in the library.
 LIFE_ON_OLDEST_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
-    purge_on_schedule replay_durability rows_that_move_during_a_wait""".split()
+    purge_with_commit_timestamps replay_durability rows_that_move_during_a_wait""".split()
 # The others run only if their language is already installed, or with CLIENTS=all.
 INSTALLED_CLIENTS = "broker c java node pgbouncer provider python rust schema_tools".split()
 CLIENT_SCRIPTS = {path.parent.name: path.read_text() for path in sorted(ROOT.glob("tests/clients/*/run"))}

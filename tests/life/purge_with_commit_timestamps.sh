@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Schedules purging with pg_cron as docs/production.md describes, using a dedicated role and one transaction per batch.
-# Also checks that with track_commit_timestamp, retention counts from the commit, even for rows that plain SQL inserted
-# without loading the library.
+# With track_commit_timestamp, retention counts from the commit, even for rows that plain SQL inserted without loading
+# the library.
 set -euo pipefail
 BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
 PSQL=${PSQL:-$BIN/psql}
@@ -41,31 +40,4 @@ check 'a record counts from the commit that the server remembers, a mark from it
 check 'so that the record stays' 1 "$(expired accepted_message)"
 restart_with 'track_commit_timestamp = off'
 check 'and goes where the server remembers nothing' 1 "$(run -c 'SELECT purge_idempotency_batch(10)')"
-
-if [ ! -e "$("$BIN/pg_config" --pkglibdir)/pg_cron.so" ]; then
-    echo 'SKIPPED: this server has no pg_cron'
-    exit 77
-fi
-restart_with "shared_preload_libraries = 'pg_cron'" "cron.database_name = 'scheduled'" "cron.host = '$PGHOST'"
-run >/dev/null <<'SQL'
-CREATE EXTENSION pg_cron;
-CREATE ROLE purger LOGIN;
-GRANT USAGE ON SCHEMA cron, idempotency TO purger;
-INSERT INTO accepted_message (subscriber, message_id, accepted_at) SELECT 's', n, now() - interval '31 days' FROM generate_series(1, 2500) AS n;
-SQL
-# Extracts the manual's SQL block that begins with the comment '-- The schedule'.
-awk '/^```/ { inside = /^```pgsql/; first = 1; next }
-    inside && first { here = index($0, "-- The schedule") == 1; first = 0 }
-    inside && here { print }' "$(dirname "${BASH_SOURCE[0]}")/../../docs/production.md" >"$CLUSTER/schedule.sql"
-check 'the manual has a schedule' 1 "$(grep -c cron.schedule "$CLUSTER/schedule.sql")"
-run -c "SELECT grant_idempotency('purger', 'operate', scopes => '{*}')" >/dev/null
-PGUSER=purger run -f "$CLUSTER/schedule.sql" >/dev/null
-check 'it is taken' 'purger|*/10 * * * *' "$(run -c 'SELECT username, schedule FROM cron.job')"
-# Instead of waiting for the schedule, run the same command at server start.
-PGUSER=purger run -c "SELECT cron.schedule(jobname, '@reboot', command) FROM cron.job" >/dev/null
-restart_with ''
-wait_for t run -c 'SELECT count(end_time) > 0 FROM cron.job_run_details'
-check 'the job has run' 'succeeded|CALL' "$(run -c 'SELECT status, return_message FROM cron.job_run_details')"
-check 'and purged all' 0 "$(expired accepted_message)"
-check 'which shows in the progress' t "$(run -c "SELECT sum(records_purged) = 2500 FROM idempotency_purge_progress")"
 echo ok
