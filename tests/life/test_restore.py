@@ -1,5 +1,6 @@
 """The commands of docs/backup.md restore a database in which an ordinary role has installed either edition."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -36,10 +37,10 @@ PRIVILEGES = """
      ORDER BY o.name, a.grantee::regrole::text, a.privilege_type"""
 
 
-def commands(heading: str) -> str:
-    """Returns the first code block under a heading of the page."""
+def commands(heading: str, index: int = 0) -> str:
+    """Returns a code block under a heading of the page, by default the first."""
     [start] = [line for line, text in PAGE.headings if text == heading]
-    block = next(block for blocks in PAGE.chapters.values() for block in blocks if block.line > start)
+    block = [block for blocks in PAGE.chapters.values() for block in blocks if block.line > start][index]
     return "\n".join(block.lines)
 
 
@@ -171,11 +172,22 @@ def test_restore_of_a_plain_text_dump(shop: Shop) -> None:
     shop.check()
 
 
-def test_restore_as_a_new_owner(shop: Shop) -> None:
-    shop.create(EXTENSION)
+@pytest.mark.parametrize(("edition", "block"), [(SQL_EDITION, 0), (EXTENSION, 1)], ids=["sql_edition", "extension"])
+def test_restore_as_a_new_owner(shop: Shop, edition: str, block: int) -> None:
+    shop.create(edition)
     shop.run("createdb -T template0 -O new_owner restored")
-    shop.follow("Restore as a new owner")
+    assert "WARNING" not in shop.run(commands("Restore as a new owner", block))
     shop.check("new_owner")
+
+
+@pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
+def test_restore_of_a_backup_by_the_owner(shop: Shop, edition: str) -> None:
+    shop.create(edition)
+    options = re.findall(r"add `(--[\w-]+)` to `pg_dumpall`", (ROOT / "docs/backup.md").read_text())
+    shop.run("PGUSER=shop_owner\n" + commands("Back up").replace("pg_dumpall", " ".join(["pg_dumpall", *options])))
+    assert "CREATE ROLE webapp" in shop.run("cat roles.sql")
+    by_owner(shop)
+    shop.check()
 
 
 def test_restore_of_the_sql_edition(shop: Shop) -> None:
