@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url';
 const [library, settings, requests] = process.argv.slice(2);
 const { resolve } = createRequire(`${process.cwd()}/`);
 const load = async (name) => (await import(pathToFileURL(resolve(name)).href)).default;
-const modules = { [library]: await load(library) };
+const modules = { [library.replace(/\d+$/, '')]: await load(library) };
 if (library === 'axios') modules.axiosRetry = (await load('axios-retry')).default;
 
 const { setTimeout: startTimer } = globalThis;

@@ -25,7 +25,9 @@ from pg_idempotency._http.problem import final_unknown
 
 HERE = Path(__file__).parent
 NODE = os.environ.get("RECIPES_NODE", ROOT / "target/conformance/recipes_node")
-LIBRARIES = "ky", "got", "axios", "httpx", "urllib3", "requests"
+# got16 is version 16 of got, which has another error code for a truncated body.
+IN_NODE = "ky", "got", "got16", "axios"
+LIBRARIES = *IN_NODE, "httpx", "urllib3", "requests"
 HEADERS, BODY = {"Idempotency-Key": "k"}, {"item": 1}
 LOST, STALLED = "lost", "stalled"
 
@@ -60,7 +62,7 @@ class Observed(NamedTuple):
 
 def in_node(library, planned):
     shared, *each = blocks("clients.md", "JavaScript", "js")
-    (settings,) = (block for block in each if f"= {library}." in block)
+    (settings,) = (block for block in each if f"= {library.removesuffix('16')}." in block)
     planned = [(method, url, round(timeout * 1000)) for method, url, timeout in planned]
     command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)
     return json.loads(subprocess.check_output(command, cwd=NODE, timeout=PATIENCE))
@@ -107,7 +109,7 @@ def observed(library):
         urls = {name: f"{url}/{name}" for name in scripts} | {"down": f"http://127.0.0.1:{closed.getsockname()[1]}"}
         planned = [(name if name.isupper() else "POST", urls[name], 0.01 if name == "timeout" else 30) for name in urls]
         try:
-            results = list((in_node if library in LIBRARIES[:3] else in_python)(library, planned))
+            results = list((in_node if library in IN_NODE else in_python)(library, planned))
         finally:
             finished.set()
     return {name: Observed(*result, tries[name]) for name, result in zip(urls, results, strict=True)}
