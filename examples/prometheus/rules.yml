@@ -21,7 +21,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: The recovery job has not completed a pass for 15 minutes
+          summary: The recovery job has not recorded a success for 15 minutes
           description: No unknown attempt is being reconciled. Check the job's schedule and log.
 
       # The window and the pending period add up to the five minutes.

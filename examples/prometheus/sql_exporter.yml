@@ -35,7 +35,7 @@ jobs:
 
       # Only applications with a recovery job have this table. query_to_xml lets a plain query read it if it exists.
       - name: idempotency_recovery
-        help: The time since the recovery job last completed a pass.
+        help: The time since the recovery job last recorded a success.
         labels: [operation, metric]
         values: [value]
         query: |

@@ -75,6 +75,8 @@ def apps(stripe_server):
 
 @pytest.fixture
 def customer(app, database, stripe):
+    # Makes the test's first recovery job check its API key.
+    database.execute("UPDATE recovery_jobs SET succeeded_at = now() - interval '1 hour'")
     yield Customer(app, database, stripe)
     # The recovery job of a later test would find them.
     database.execute("DELETE FROM idempotency.idempotency_record WHERE operation = 'charge:v1'; DELETE FROM payments")

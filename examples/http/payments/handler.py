@@ -7,7 +7,7 @@ from typing import Any
 import stripe
 from pg_idempotency import RouteAttempt
 
-from .provider import Outcome, cancel_unless_paid, intents
+from .provider import INTERRUPTED, Outcome, cancel_unless_paid, intents
 
 # Calls a SQL function with these arguments, commits, and returns its row or None.
 Commit = Callable[..., Sequence[Any] | None]
@@ -61,18 +61,22 @@ def pay(attempt: RouteAttempt | None, commit: Commit, customer: str, body: objec
     if any(commit("pg_current_xact_id_if_assigned") or ()):
         raise RuntimeError("the argument commit has not committed the payment; run the route outside any transaction")
 
-    outcome = Outcome("succeeded") if confirm(intent, key) else cancel_unless_paid(intent)
+    outcome = confirm(intent, key)
     commit("finish_payment", intent, outcome.status)
     return final_reply(intent, outcome) or TRY_AGAIN
 
 
-def confirm(intent: str, key: str) -> bool:
-    """Returns True if the card was charged. After False, it may have been charged too."""
+def confirm(intent: str, key: str) -> Outcome:
+    """Charges the card, or else tries to cancel the intent."""
+    reason = INTERRUPTED
     try:
-        return intents().confirm(intent, options={"idempotency_key": f"{key}:confirm"}).status == "succeeded"
+        if intents().confirm(intent, options={"idempotency_key": f"{key}:confirm"}).status == "succeeded":
+            return Outcome("succeeded")
     except stripe.StripeError as error:
         logging.warning("could not confirm %s: %s", intent, error)
-        return False
+        if 400 <= (error.http_status or 0) <= 404:
+            reason = error.code or "rejected"
+    return cancel_unless_paid(intent, reason)  # Even after an error, the card may have been charged.
 
 
 def final_reply(intent: str, outcome: Outcome) -> Reply | None:

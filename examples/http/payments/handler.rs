@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sqlx::PgPool;
 
-use super::provider::{Intent, Outcome, cancel_unless_paid, request, send};
+use super::provider::{INTERRUPTED, Intent, Outcome, cancel_unless_paid, exchange, request};
 
 /// The status and the body of a response.
 pub type Reply = (StatusCode, Json<Value>);
@@ -33,11 +33,7 @@ pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order:
         ("metadata[provider_key]", key),
         ("metadata[order]", &order.to_string()),
     ]);
-    let exchange = async {
-        let response = create.send().await?;
-        reqwest::Result::Ok((response.status().as_u16(), response.bytes().await?))
-    };
-    let created: Intent = match exchange.await {
+    let created: Intent = match exchange(create).await {
         Ok((200..300, body)) => serde_json::from_slice(&body)?,
         Err(error) if error.is_builder() => return Err(error.into()),
         Err(_) | Ok((429, _)) => {
@@ -57,14 +53,31 @@ pub async fn pay(pool: &PgPool, attempt: &CurrentAttempt, customer: &str, order:
     let begin = begin.bind(key).bind(customer).bind(&attempt.key).bind(order).bind(created.id).bind(cents);
     let Some(intent) = begin.fetch_optional(pool).await? else { return Ok(cannot_be_paid) };
 
-    let confirm = request(Method::POST, &format!("/{intent}/confirm"))?;
-    let confirmed = send(confirm.header("Idempotency-Key", format!("{key}:confirm"))).await;
-    let outcome = match confirmed.inspect_err(|error| eprintln!("could not confirm {intent}: {error}")) {
-        Ok(confirmed) if confirmed.status == "succeeded" => confirmed.into(),
-        _ => cancel_unless_paid(&intent).await?, // Even after an error, the card may have been charged.
-    };
+    let outcome = confirm(&intent, key).await?;
     sqlx::query("SELECT finish_payment($1, $2)").bind(&intent).bind(&outcome.status).execute(pool).await?;
     Ok(final_reply(&intent, &outcome).unwrap_or(try_again))
+}
+
+/// Charges the card, or else tries to cancel the intent.
+async fn confirm(intent: &str, key: &str) -> Result<Outcome, BoxError> {
+    let confirm = request(Method::POST, &format!("/{intent}/confirm"))?;
+    let response = exchange(confirm.header("Idempotency-Key", format!("{key}:confirm"))).await;
+    let response = response.map(|(status, body)| (status, serde_json::from_slice::<Value>(&body).unwrap_or_default()));
+    let mut reason = INTERRUPTED;
+    match &response {
+        Ok((200..300, body)) if body["status"] == "succeeded" => {
+            return Ok(Outcome { status: "succeeded".into(), reason: String::new() });
+        }
+        Ok((200..300, _)) => {}
+        Ok((status, body)) => {
+            eprintln!("could not confirm {intent}: {status} {}", body["error"]["message"]);
+            if (400..=404).contains(status) {
+                reason = body["error"]["code"].as_str().unwrap_or("rejected");
+            }
+        }
+        Err(error) => eprintln!("could not confirm {intent}: {error}"),
+    }
+    cancel_unless_paid(intent, reason).await // Even after an error, the card may have been charged.
 }
 
 /// Returns the response for an intent with a final status.

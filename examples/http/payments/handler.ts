@@ -48,19 +48,24 @@ async function charge(pool: Pool, attempt: RouteAttempt, customer: string, body:
   const [row] = (await pool.query('SELECT * FROM begin_payment($1, $2, $3, $4, $5, $6)', values)).rows;
   if (!row) return CANNOT_BE_PAID;
 
-  const outcome = (await confirm(row.intent, providerKey)) ? { status: 'succeeded' } : await cancelUnlessPaid(row.intent);
+  const outcome = await confirm(row.intent, providerKey);
   await pool.query('SELECT finish_payment($1, $2)', [row.intent, outcome.status]);
   return finalReply(row.intent, outcome) ?? TRY_AGAIN;
 }
 
-/** Returns true if the card was charged. After false, it may have been charged too. */
-async function confirm(intent: string, key: string): Promise<boolean> {
+/** Charges the card, or else tries to cancel the intent. */
+async function confirm(intent: string, key: string): Promise<Outcome> {
+  let reason = INTERRUPTED;
   try {
-    return (await intents().confirm(intent, {}, { idempotencyKey: `${key}:confirm` })).status === 'succeeded';
+    const { status } = await intents().confirm(intent, {}, { idempotencyKey: `${key}:confirm` });
+    if (status === 'succeeded') return { status };
   } catch (error) {
     console.warn(`could not confirm ${intent}: ${error}`);
-    return false;
+    if (error instanceof StripeError && [400, 401, 402, 403, 404].includes(error.statusCode ?? 0)) {
+      reason = error.code ?? 'rejected';
+    }
   }
+  return cancelUnlessPaid(intent, reason); // Even after an error, the card may have been charged.
 }
 
 export function finalReply(intent: string, { status, reason }: Outcome): Reply | undefined {

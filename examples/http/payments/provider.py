@@ -25,9 +25,10 @@ def intents() -> stripe.PaymentIntentService:
     ).v1.payment_intents
 
 
-def cancel_unless_paid(intent_id: str) -> Outcome:
+def cancel_unless_paid(intent_id: str, default_reason: str = INTERRUPTED) -> Outcome:
+    """`default_reason` applies if the intent records no error, as after an invalid request."""
     intent = intents().retrieve(intent_id)
-    status, reason = intent.status, reason_of(intent)  # Any update of the intent clears its error.
+    status, reason = intent.status, reason_of(intent, default_reason)  # Any update of the intent clears its error.
     if status not in ("succeeded", "canceled", "processing"):
         try:
             status = intents().cancel(intent_id).status
@@ -36,9 +37,10 @@ def cancel_unless_paid(intent_id: str) -> Outcome:
     return Outcome(status, reason)
 
 
-def reason_of(intent: stripe.PaymentIntent) -> str:
+def reason_of(intent: stripe.PaymentIntent, default: str) -> str:
     """Other decline codes, such as stolen_card, are not for the customer."""
     error = intent.last_payment_error.to_dict() if intent.last_payment_error else {}
     if intent.status == "requires_action" or error.get("decline_code") == "authentication_required":
         return "authentication_required"
-    return error.get("code") or INTERRUPTED
+    # If the job has canceled the intent, Stripe rejects a late confirmation, but a new payment can succeed.
+    return error.get("code") or (INTERRUPTED if intent.status == "canceled" else default)

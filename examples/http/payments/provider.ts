@@ -23,9 +23,11 @@ export function intents(): Stripe['paymentIntents'] {
   return client.paymentIntents;
 }
 
-export async function cancelUnlessPaid(id: string): Promise<Outcome> {
+/** `defaultReason` applies if the intent records no error, as after an invalid request. */
+export async function cancelUnlessPaid(id: string, defaultReason = INTERRUPTED): Promise<Outcome> {
   const intent = await intents().retrieve(id);
-  const outcome = { status: intent.status, reason: reasonOf(intent) }; // Any update of the intent clears its error.
+  // Any update of the intent clears its error.
+  const outcome = { status: intent.status, reason: reasonOf(intent, defaultReason) };
   if (!['succeeded', 'canceled', 'processing'].includes(intent.status)) {
     try {
       outcome.status = (await intents().cancel(id)).status;
@@ -37,7 +39,9 @@ export async function cancelUnlessPaid(id: string): Promise<Outcome> {
 }
 
 /** Other decline codes, such as stolen_card, are not for the customer. */
-function reasonOf({ status, last_payment_error: error }: Stripe.PaymentIntent): string | undefined {
+function reasonOf({ status, last_payment_error: error }: Stripe.PaymentIntent, defaultReason: string): string {
   const needsAuthentication = status === 'requires_action' || error?.decline_code === 'authentication_required';
-  return needsAuthentication ? 'authentication_required' : error?.code;
+  if (needsAuthentication) return 'authentication_required';
+  // If the job has canceled the intent, Stripe rejects a late confirmation, but a new payment can succeed.
+  return error?.code ?? (status === 'canceled' ? INTERRUPTED : defaultReason);
 }

@@ -11,6 +11,10 @@ from psycopg import Connection
 from .handler import Reply, final_reply, not_charged
 from .provider import INTERRUPTED, cancel_unless_paid, intents
 
+# Stripe limits an account's reads per month, so most passes skip the check of the API key.
+CHECK_IS_DUE = """SELECT FROM recovery_jobs
+    WHERE operation = 'charge:v1' AND succeeded_at < now() - interval '5 minutes'"""
+
 
 def decide(db: Connection, attempt: http.UnsettledAttempt) -> http.Recovered | http.NotYet:
     query = "SELECT intent FROM payments WHERE provider_key = %s"
@@ -47,6 +51,7 @@ if __name__ == "__main__":
     with Connection.connect(autocommit=True) as db:
         counts = http.recover_attempts(db, "charge:v1", partial(decide, db), older_than=60)
         print(json.dumps(asdict(counts)))
-        intents().list({"limit": 1})  # Fails if the API key is wrong, even in a pass without attempts.
-        db.execute("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'")
+        if db.execute(CHECK_IS_DUE).rowcount:
+            intents().list({"limit": 1})  # Fails if the API key is wrong, even in a pass without attempts.
+            db.execute("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'")
     sys.exit(1 if counts.failed else 0)

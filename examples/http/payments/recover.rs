@@ -11,6 +11,10 @@ use reqwest::Method;
 use serde_json::json;
 use sqlx::{PgPool, postgres::PgConnectOptions};
 
+/// Stripe limits an account's reads per month, so most passes skip the check of the API key.
+const CHECK_IS_DUE: &str = "SELECT FROM recovery_jobs
+    WHERE operation = 'charge:v1' AND succeeded_at < now() - interval '5 minutes'";
+
 async fn decide(pool: &PgPool, attempt: UnsettledAttempt) -> Result<Verdict, BoxError> {
     let query = sqlx::query_scalar::<_, Option<String>>("SELECT intent FROM payments WHERE provider_key = $1");
     let Some(intent) = query.bind(&attempt.provider_key).fetch_optional(pool).await? else {
@@ -21,7 +25,7 @@ async fn decide(pool: &PgPool, attempt: UnsettledAttempt) -> Result<Verdict, Box
     };
     // An earlier job wrote this row, for a key that has since expired.
     let Some(intent) = intent else { return Ok(Verdict::Recovered(Recovered::new(not_charged(INTERRUPTED)))) };
-    let outcome = cancel_unless_paid(&intent).await?;
+    let outcome = cancel_unless_paid(&intent, INTERRUPTED).await?;
     let Some(reply) = final_reply(&intent, &outcome) else { return Ok(Verdict::NotYet) };
     Ok(recovered(reply, "SELECT finish_payment($1, $2)", vec![intent, outcome.status]))
 }
@@ -44,8 +48,11 @@ async fn main() -> Result<ExitCode, BoxError> {
     let (decide, older_than) = (|attempt| decide(&pool, attempt), Duration::from_secs(60));
     let counts = recover_attempts(&pool, "charge:v1", decide, older_than, Default::default()).await?;
     println!("{}", json!(counts));
-    // Fails if the API key is wrong, even in a pass without attempts.
-    request(Method::GET, "?limit=1")?.send().await?.error_for_status()?;
-    sqlx::query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'").execute(&pool).await?;
+    if sqlx::query(CHECK_IS_DUE).fetch_optional(&pool).await?.is_some() {
+        // Fails if the API key is wrong, even in a pass without attempts.
+        request(Method::GET, "?limit=1")?.send().await?.error_for_status()?;
+        let record_success = "UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'";
+        sqlx::query(record_success).execute(&pool).await?;
+    }
     Ok(if counts.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

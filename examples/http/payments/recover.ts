@@ -4,6 +4,10 @@ import { NOT_YET, recoverAttempts, type UnsettledAttempt, type Verdict } from 'p
 import { finalReply, notCharged, type Reply } from './handler.js';
 import { cancelUnlessPaid, intents, INTERRUPTED } from './provider.js';
 
+// Stripe limits an account's reads per month, so most passes skip the check of the API key.
+const CHECK_IS_DUE = `SELECT FROM recovery_jobs
+    WHERE operation = 'charge:v1' AND succeeded_at < now() - interval '5 minutes'`;
+
 const pool = new pg.Pool();
 const json = ({ status, body }: Reply) => ({
   status, headers: { 'content-type': 'application/json' }, body: JSON.stringify(body),
@@ -38,7 +42,9 @@ function recovered(reply: Reply, statement: string, ...values: string[]): Verdic
 
 const counts = await recoverAttempts(pool, 'charge:v1', decide, 60_000);
 console.log(JSON.stringify(counts));
-await intents().list({ limit: 1 }); // Fails if the API key is wrong, even in a pass without attempts.
-await pool.query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'");
+if ((await pool.query(CHECK_IS_DUE)).rowCount) {
+  await intents().list({ limit: 1 }); // Fails if the API key is wrong, even in a pass without attempts.
+  await pool.query("UPDATE recovery_jobs SET succeeded_at = now() WHERE operation = 'charge:v1'");
+}
 if (counts.failed) process.exitCode = 1;
 await pool.end();

@@ -64,6 +64,7 @@ END;
 SELECT idempotency.configure_operation('charge:v1', '{"retention": "90 days"}');
 
 -- When the recovery job last ran to its end, and reached Stripe. An alert reads this.
+-- The job updates it about every five minutes.
 CREATE TABLE recovery_jobs (
     operation    text PRIMARY KEY,
     succeeded_at timestamptz NOT NULL DEFAULT now()

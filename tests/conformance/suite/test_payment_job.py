@@ -2,6 +2,7 @@
 
 import re
 from contextlib import closing
+from datetime import timedelta
 
 import pytest
 from shop import CANNOT_BE_PAID, UNKNOWN, assert_final, counts, each_package, not_charged, paid, result
@@ -42,6 +43,24 @@ def test_job_with_a_wrong_api_key_records_no_success(customer, database):
     del customer.job_environment["STRIPE_API_KEY"]  # The job still starts, because it reads the key on first use.
     assert counts(customer.start_job(), reaches_stripe=False) == {}
     assert database.execute(LAST_SUCCESS).fetchone() == before
+
+
+@each_package
+def test_idle_job_stays_within_stripes_allocation_of_reads(customer, database, stripe):
+    """Stripe allots at least 10,000 reads per month. The job's sessions use a clock that the test sets."""
+    [start] = database.execute(LAST_SUCCESS).fetchone()
+    customer.job_environment["PGOPTIONS"] = "-c search_path=public,pg_catalog"
+
+    def run_after(pause):
+        database.execute(f"CREATE FUNCTION public.now() RETURNS timestamptz RETURN timestamptz '{start + pause}'")
+        try:
+            assert counts(customer.start_job()) == {}
+        finally:
+            database.execute("DROP FUNCTION public.now")
+        return stripe.calls.total(), database.execute(LAST_SUCCESS).fetchone()[0] - start
+
+    assert run_after(timedelta(days=31) / 10_000) == (0, timedelta())
+    assert run_after(timedelta(minutes=6)) == (1, timedelta(minutes=6))  # The alert fires after 15 minutes.
 
 
 @each_package

@@ -8,6 +8,9 @@ from shop import CANNOT_BE_PAID, UNKNOWN, Customer, assert_final, each_package, 
 from stripe_mock import DECLINED, NEEDS_3DS, SLOW, SOFT_DECLINED
 from support import EXAMPLES, HERE, App, receive, until, waiting_backend
 
+PAGE = (EXAMPLES.parents[1] / "docs/payments.md").read_text()
+LOCK_ORDER = "SELECT FROM orders WHERE id = %s " + re.search(r"Lock it with\s+`(.*?)`", PAGE)[1]
+
 
 def test_card_is_charged_once(customer, apps, stripe, order):
     first = customer.pay(order, '"k 1"')
@@ -69,7 +72,7 @@ def test_row_is_committed_before_the_charge(customer, stripe, order):
 @each_package
 def test_changed_order_is_not_charged(customer, database, connect, stripe, order):
     with connect() as editor:
-        editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])
+        editor.execute(LOCK_ORDER, [order])
         connection = customer.start_payment(order)
         waiting_backend(database, "transactionid")
         editor.execute("UPDATE orders SET cents = 900 WHERE id = %s", [order])
@@ -83,9 +86,18 @@ def test_only_read_committed_sees_the_row_after_locking_the_order(customer, data
     with connect() as editor:
         editor.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT")
         database.execute("SELECT begin_payment(%s, %s, 'k', %s, %s, 500)", [*[customer.name] * 2, order, customer.name])
-        editor.execute("SELECT FROM orders WHERE id = %s FOR UPDATE", [order])
+        editor.execute(LOCK_ORDER, [order])
         assert editor.execute("SELECT FROM payments WHERE order_id = %s", [order]).rowcount == rows
     database.execute("DELETE FROM payments WHERE order_id = %s", [order])
+
+
+@pytest.mark.only("flask")
+@pytest.mark.once
+def test_lock_on_the_order_does_not_wait_for_a_row_that_refers_to_it(database, connect, order):
+    """If it did, two transactions that each insert such a row before they lock the order would deadlock."""
+    with connect() as other, other.transaction(force_rollback=True):
+        other.execute("INSERT INTO payment_outbox VALUES ('pi', %s)", [order])
+        assert database.execute(f"{LOCK_ORDER} NOWAIT", [order]).rowcount == 1
 
 
 @pytest.mark.only("flask")
@@ -133,11 +145,32 @@ def test_rejected_create_is_final(customer, app, stripe, order, fault, reason):
 
 
 @each_package
-@pytest.mark.parametrize("fault", ["400", "429", "500 before", "500 after", "lost"])
+@pytest.mark.parametrize("fault", ["429", "500 before", "500 after", "lost"])
 def test_handler_settles_a_failed_confirmation(customer, stripe, order, fault):
     stripe.faults["confirm"], is_charged = fault, fault in ("500 after", "lost")
     assert customer.pay(order).status == (201 if is_charged else 402)
     assert_final(customer, stripe, order, is_charged)
+
+
+@each_package
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [("400", "resource_missing"), ("402", "expired_card"), ("403", "rejected"), ("404", "rejected")],
+)
+def test_rejected_confirmation_reports_its_reason(customer, stripe, order, fault, reason):
+    stripe.faults["confirm"] = fault
+    assert (result(customer.pay(order)), len(stripe.with_status("canceled"))) == (not_charged(reason), 1)
+    assert_final(customer, stripe, order, False, reason)
+
+
+@each_package
+def test_confirmation_of_a_canceled_intent_is_an_interruption(customer, stripe, order):
+    """The job has canceled the intent of a frozen handler, which resumes before the job records its verdict."""
+    with stripe.stalled("before confirm") as held:
+        connection = customer.start_payment(order)
+        until(lambda: held)
+        stripe.cancel(*stripe.intents.values(), {})
+    assert result(receive(connection)) == not_charged("interrupted")
 
 
 @pytest.mark.once
@@ -194,8 +227,7 @@ def test_manual_lists_the_keys_of_an_order(customer, database, stripe, order):
     customer.pay(order, "first")
     customer.use(SLOW)
     customer.pay(order, "second"), customer.pay(order, "second")
-    page = (EXAMPLES.parents[1] / "docs/payments.md").read_text()
-    [query] = re.findall(r"```pgsql\n(SELECT .*?)```", page, re.DOTALL)
+    [query] = re.findall(r"```pgsql\n(SELECT .*?)```", PAGE, re.DOTALL)
     with database.transaction():
         database.execute("SET LOCAL ROLE jobs")
         rows = database.execute(query.replace("= 7", f"= {order}")).fetchall()
