@@ -26,7 +26,8 @@ os.environ.update(FINGERPRINT_SECRET="test", no_proxy="127.0.0.1", AWS_EC2_METAD
 
 def pytest_generate_tests(metafunc):
     test = metafunc.definition
-    if "edition" in metafunc.fixturenames:
+    is_chosen = any("edition" in mark.args[0] for mark in test.iter_markers("parametrize"))
+    if "edition" in metafunc.fixturenames and not is_chosen:
         metafunc.parametrize("edition", ["extension"] if test.get_closest_marker("extension") else EDITIONS)
 
 

@@ -30,10 +30,13 @@ class Recipe:
         self.source = page, headings
 
     @property
-    def statements(self):
+    def text(self):
         page, headings = self.source
-        text = "".join(block for heading in headings for block in blocks(page, heading, "sql"))
-        return [re.sub(r"^(\s*--.*)*\s*", "", each) for each in STATEMENT.findall(text)]
+        return "".join(block for heading in headings for block in blocks(page, heading, "sql"))
+
+    @property
+    def statements(self):
+        return [re.sub(r"^(\s*--.*)*\s*", "", each) for each in STATEMENT.findall(self.text)]
 
     def define(self, database):
         """Runs the statements that create objects, contracts and grants."""
@@ -50,6 +53,18 @@ class Recipe:
         """Returns the statements from the first that contains `first` to the next that contains `last`."""
         rest = self.statements[self.statements.index(self.find(first)) :]
         return rest[: 1 + next(index for index, statement in enumerate(rest) if last in statement)]
+
+
+class Consumer(Recipe):
+    """The SQL of examples/consumer, followed by these calls. The example expects the extension on the search_path."""
+
+    def __init__(self, *calls):
+        self.calls = calls
+
+    @property
+    def text(self):
+        script = (ROOT / "examples/consumer/projection.sql").read_text()
+        return script.replace("FROM consume_batch", "FROM idempotency.consume_batch") + "".join(self.calls)
 
 
 def run(database, statements, variables=None):

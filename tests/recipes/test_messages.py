@@ -1,11 +1,11 @@
-"""docs/messages.md, docs/moving-in.md, docs/jobs.md and examples/bulk-load. See also test_transactions.py."""
+"""docs/messages.md, docs/moving-in.md, docs/jobs.md and their examples. See also test_transactions.py."""
 
 import itertools
 
 import psycopg
 import pytest
-from faults import failing, overlap, value
-from manual import ROOT, Recipe, run
+from faults import count, failing, overlap, trigger, value
+from manual import ROOT, Consumer, Recipe, run
 from pg_idempotency import consume
 
 BULK_LOAD = ROOT / "examples/bulk-load/README.md"
@@ -25,6 +25,36 @@ def test_batch_applies_or_dead_letters_each_message(database):
         "",
         *["changed"] * 2,
     ]
+
+
+def take_orders(database, *messages, start=0):
+    """Passes (ID, grams) pairs to examples/consumer, and returns their verdicts."""
+    ids, bodies = [name for name, _ in messages], [f'{{"order": 1, "grams": {grams}}}' for _, grams in messages]
+    query = "SELECT ARRAY(SELECT take_orders(%s::bigint[], %s::text[]::bytea[], %s::text[]::bytea[]))"
+    return value(database, query, list(range(start, start + len(ids))), ids, bodies)
+
+
+@pytest.mark.extension
+def test_poison_batch_applies_or_dead_letters_each_message(database):
+    Consumer().define(database)
+    take_orders(database, ("twice", 1), ("changed", 2), ("poison", 0), ("twice", 1), ("changed", 3), ("", 4))
+    take_orders(database, ("twice", 1), ("changed", 5), ("new", 6), ("poison", 7), start=6)
+    assert value(database, "SELECT array_agg(grams ORDER BY grams) FROM parcel") == [1, 2, 6, 7]
+    rejected = value(database, "SELECT array_agg(message_id ORDER BY stream_sequence) FROM dead_letter")
+    assert rejected == [b"poison", b"changed", b"", b"changed"]
+
+
+@pytest.mark.extension
+def test_server_failure_after_many_poison_messages_undoes_the_batch(database):
+    Consumer().define(database)
+    messages = [(f"m-{number}", number if number % 3 else 0) for number in range(60)]
+    fail_at_the_end = "IF NEW.grams = 59 THEN RAISE disk_full; END IF"
+    with trigger(database, "parcel", fail_at_the_end), pytest.raises(psycopg.errors.DiskFull):
+        take_orders(database, *messages)
+    for _ in range(2):
+        verdicts = take_orders(database, *messages)
+        assert [verdict == "failed" for verdict in verdicts] == [grams == 0 for _, grams in messages]
+        assert (count(database, "parcel"), count(database, "dead_letter")) == (40, 20)
 
 
 def test_staged_rows_that_are_filtered_out_are_booked_later(database):

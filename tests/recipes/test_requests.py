@@ -6,6 +6,7 @@ from faults import count, failing, overlap, value
 from manual import ROOT, Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
+COMMAND = Recipe("requests.md", "A command with an expected version")
 MOVE = Recipe(
     "moving-in.md",
     "The old version",
@@ -57,6 +58,27 @@ def test_transient_status_discards_the_work(database):
     outage = outage.replace("$$SELECT", "$$INSERT INTO payment (cents) VALUES (1) RETURNING")
     assert (value(database, outage), count(database, "payment")) == ("released", 0)
     assert (value(database, outage.replace("503", "200")), count(database, "payment")) == ("completed", 1)
+
+
+@pytest.mark.parametrize(("end", "status", "address"), [("COMMIT", 409, "Oak Street"), ("ROLLBACK", 200, "Ash Street")])
+def test_one_of_two_commands_with_the_same_expected_version_applies(database, end, status, address):
+    database.execute(COMMAND.define(database).find("INSERT INTO delivery"))
+    first, second = COMMAND.find("c-1"), COMMAND.find("c-2")
+    result = overlap(database, lambda one: one.execute(first), lambda other: other.execute(second).fetchone(), end)
+    assert result.result().http_status == status
+    assert database.execute("SELECT address, version FROM delivery").fetchall() == [(address, 4)]
+
+
+def test_retries_keep_their_results_after_the_version_has_changed_again(database):
+    database.execute(COMMAND.define(database).find("INSERT INTO delivery"))
+    applied, stale = COMMAND.find("c-1"), COMMAND.find("c-2")
+    corrected = stale.replace(": 3", ": 4")
+    run(database, [applied, stale, corrected.replace("c-2", "c-3")])
+    assert database.execute(applied).fetchone() == (True, 200, {"version": 4})
+    assert database.execute(stale).fetchone()[:2] == (True, 409)
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="different"):
+        database.execute(corrected)
+    assert database.execute("SELECT address, version FROM delivery").fetchall() == [("Ash Street", 5)]
 
 
 @pytest.mark.extension

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 from faults import failing, lost_commit_reply, overlap, value
-from manual import ROOT, Recipe
+from manual import ROOT, Consumer, Recipe
 
 ACCOUNTS = "INSERT INTO idempotency.account VALUES (1, 1000), (2, 1000)"
 BALANCE = "SELECT sum(balance) FROM idempotency.account"
@@ -42,6 +42,8 @@ def account(heading, call, done, key=None, change=None):
 
 
 REQUESTS = Recipe("requests.md", "Run a function once", "Run one statement")
+POISON = Consumer("""SELECT take_orders('{1,2,3}', '{m-1,m-2,m-3}',
+    ARRAY['not JSON', '{"order": 2, "grams": 0}', '{"order": 3, "grams": 75}']::bytea[]);""")
 CASES = {
     "debit": account("Debit an account", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
     "credit": account("Process a message once", "consume_once", 2050, None, ("50)", "51)")),
@@ -52,8 +54,14 @@ CASES = {
     ),
     "function": Case(REQUESTS, "run_once", "payment", 1, ("shop-7", "take-payment:v1", "order-1"), ("500", "501")),
     "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
+    "expected_version": Case(
+        Recipe("requests.md", "A command with an expected version"), "run_once", "delivery", 4,
+        ("shop-7", "change-address:v1", "c-1"), ("Oak", "Ash"), "SELECT version FROM delivery",
+        "INSERT INTO delivery VALUES ('o-1', 'Elm Street', 3)",
+    ),
     "where": Case(Recipe("messages.md", "One message"), "INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
     "batch": Case(Recipe("messages.md", "A batch"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-1")),
+    "poison": Case(POISON, "SELECT take_orders", "parcel", 1, ("warehouse", "accept:v1", "m-3")),
     "import": Case(Recipe(ROOT / "examples/bulk-load/README.md", "A restartable import"), "CALL", "movement", 2),
     "outbox": Case(
         Recipe("external-calls.md", "An outbox"), "run_sql_once", "outbox", 1, ("shop-7", "place-order:v1", "k-1"),
@@ -64,11 +72,14 @@ CASES = {
         ("ada", "place-order:v1", "k-2"), ("desk", "sofa"),
     ),
 }  # fmt: skip
+EXTENSION_ONLY = {"poison"}
 
 
 def cases(having="call"):
     names = [name for name, case in CASES.items() if getattr(case, having)]
-    return pytest.mark.parametrize("case", names, indirect=True)
+    editions = [(name, "extension") for name in names]
+    editions += [(name, "sql_edition") for name in names if name not in EXTENSION_ONLY]
+    return pytest.mark.parametrize(("case", "edition"), editions, indirect=["case"])
 
 
 @pytest.fixture
