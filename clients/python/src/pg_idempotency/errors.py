@@ -14,6 +14,7 @@ Entry = Literal[
     "a-scope-is-rejected",
     "a-handler-cannot-run-in-the-transaction",
     "a-write-bypasses-the-transaction",
+    "a-lock-ends-before-the-commit",
     "concurrent-requests-can-stall",
     "a-response-is-not-stored",
     "an-attempt-cannot-start",

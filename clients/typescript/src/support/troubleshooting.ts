@@ -7,8 +7,10 @@ export type Entry =
   | 'an-option-is-rejected'
   | 'the-request-body-was-already-read'
   | 'a-scope-is-rejected'
+  | 'a-key-or-message-id-is-rejected'
   | 'a-handler-cannot-run-in-the-transaction'
   | 'a-write-bypasses-the-transaction'
+  | 'a-lock-ends-before-the-commit'
   | 'concurrent-requests-can-stall'
   | 'a-response-is-not-stored'
   | 'an-attempt-cannot-start';
