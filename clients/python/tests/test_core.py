@@ -5,6 +5,7 @@ import contextvars
 import subprocess
 import sys
 import uuid
+from contextlib import closing
 from decimal import Decimal
 
 import asyncpg
@@ -127,6 +128,15 @@ def test_once(subject):
     with pytest.raises(package.RequestMismatchError, match="^idempotency key reused with different request$"):
         subject.once(never, {"other": 1})
     assert subject.count() == 1
+
+
+def test_coroutine_is_never_stored_as_a_name(subject):
+    """The package needs no check of its own, because every driver rejects the value."""
+    with closing(asyncio.sleep(0)) as coroutine:
+        for subject.scope, key in ("ada", coroutine), (coroutine, "k"):
+            for name, *operation in ("once", "work:v1"), ("attempt", "charge:v1"), ("consume",):
+                with pytest.raises(Exception, match="coroutine"):
+                    subject.call(name, *operation, key, {}, lambda _: pytest.fail("the callback ran"))
 
 
 def test_commit_after_an_earlier_query(subject):

@@ -124,6 +124,39 @@ for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fr
     assert.equal(await consume(db, scope, 'é', null, never), false);
   });
 
+  check('a name that would be the same for every call is rejected', async () => {
+    class Opaque {
+      toString = () => 'ignored by the driver';
+    }
+    const calls = [
+      ['scope', (value) => once(db, value, 'work:v1', 'k', {}, never)],
+      ['key', (value) => once(db, scope, 'work:v1', value, {}, never)],
+      ['scope', (value) => attempt(db, value, 'charge:v1', 'k', {}, never)],
+      ['key', (value) => attempt(db, scope, 'charge:v1', value, {}, never)],
+      ['subscriber', (value) => consume(db, value, 'm', null, never)],
+      ['messageId', (value) => consume(db, scope, value, null, never)],
+    ];
+    const mistakes = {
+      'await it': [Promise.resolve('a'), { query: 'lazy', then() {} }],
+      'call it': [() => 'a'],
+      'pass a string': [{}, [], { id: undefined }, new Map([[1, 2]]), new ArrayBuffer(8), new Opaque()],
+    };
+    for (const [name, send] of calls) {
+      for (const [remedy, values] of Object.entries(mistakes)) {
+        const expected = { name: 'ConfigurationError', message: new RegExp(`^${name} is .*${remedy}`) };
+        for (const value of values) await assert.rejects(send(value), expected);
+      }
+    }
+  });
+
+  check('other names keep the text that the driver gives them', async () => {
+    const objects = [new Date(0), { id: 1 }, ['a'], { toJSON: () => 'b' }, { toPostgres: () => 'c' }];
+    for (const id of ['{}', 7, 8n, [9n], new DataView(Uint8Array.of(100).buffer), ...objects]) {
+      assert.equal(await consume(db, scope, id, null, write), true);
+      assert.equal(await consume(db, scope, await select('SELECT $1::text', id), null, never), false);
+    }
+  });
+
   check('a durable replay writes a WAL message', async () => {
     const calls = [
       (options) => work(() => 1, options),

@@ -3,6 +3,7 @@ import type { ClientBase } from 'pg';
 import { Columns } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
 import { type Database, keyedTransaction } from '../database/driver.js';
+import { checkName } from '../database/names.js';
 import { endedTransaction } from '../database/shared-transaction/rejection-errors.js';
 import { type Argument, AWAIT_DURABILITY, Call, interval, jsonb, text } from '../database/statements.js';
 import { runCallback } from './callback.js';
@@ -25,6 +26,8 @@ export async function consume<Tx = ClientBase>(
   options?: Options,
 ): Promise<boolean> {
   const { schema, waitTimeoutMs, durableReplays } = readOptions('consume()', options, RULES);
+  checkName('subscriber', subscriber);
+  checkName('messageId', messageId);
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
   const args = [text(subscriber), text(messageId), content, interval(waitTimeoutMs)];
   const accept = new Call(schema, 'accept_message', ACCEPTED, args);
