@@ -3,6 +3,8 @@ import { AsyncResource } from 'node:async_hooks';
 import type { Step } from '../database/batch.js';
 import { connect, guard } from '../database/connection.js';
 import { prepareWatching } from '../database/shared-transaction/other-connections.js';
+import { takesSessionLock } from '../database/sql-text/access.js';
+import { type Statement, textOf } from '../database/sql-text/commands.js';
 import { AWAIT_DURABILITY, type Call, type Key, OUTCOME } from '../database/statements.js';
 import { Report } from '../http/events.js';
 import { SAFE_METHODS } from '../http/key.js';
@@ -27,8 +29,14 @@ const SHARED_QUEUES = withEntry(
     'and scopeSetting would then expose its rows; use a plain pool and transactionOf(), or AsyncResource.bind each job',
   'a-write-bypasses-the-transaction',
 );
+const SESSION_LOCK = withEntry(
+  "the handler took a session-level advisory lock in the request's transaction; if it unlocks before the " +
+    'request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead',
+  'a-lock-ends-before-the-commit',
+);
 
 const warnedPools = new WeakSet<object>();
+let hasWarnedOfLock = false;
 
 export class TransactionRoute<Request extends object> extends Route<Request> {
   readonly settings: RunSettings;
@@ -118,6 +126,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     }
     if (key) transaction.blocks.settings.ownRole = row.role as string;
     if (!key || row.state === 'acquired') {
+      transaction.onQuery = this.warnOfLock.bind(this, exchange);
       const handling = new Handling(this, exchange, transaction, key);
       const reject = key && transaction.fail.bind(transaction);
       setEnclosing(exchange.request, { route: this, hasTransaction: true, reject });
@@ -130,6 +139,12 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
     // This replay has written nothing, so it does not wait. The connection returns to the pool after the ROLLBACK.
     else transaction.end(false).catch(this.logOf(exchange));
     return this.replay(exchange, row, report);
+  }
+
+  private warnOfLock(exchange: Exchange<Request>, statement: Statement): void {
+    if (hasWarnedOfLock || !takesSessionLock(textOf(statement))) return;
+    hasWarnedOfLock = true;
+    this.warnOnce(exchange, SESSION_LOCK);
   }
 }
 

@@ -19,6 +19,8 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   /** Set if the transaction must not commit, although the server would allow it. */
   failure?: Error;
   onFailure?: (error: Error) => void;
+  /** Is called with each query of the handler, except a cursor. */
+  onQuery?: (statement: Statement) => void;
   /** Resolves when the transaction has ended: to true if it committed. */
   readonly ended: Promise<boolean>;
   readonly blocks: Blocks;
@@ -64,6 +66,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
 
   /** Queues a query of the handler. `sender` identifies the client on which the handler has sent it. */
   query(sender: object, statement: Statement, values?: unknown[]): Promise<QueryResult> {
+    this.onQuery?.(statement);
     return this.enqueue(() => this.blocks.run(sender, statement, values));
   }
 

@@ -21,6 +21,12 @@ const BEFORE_TABLE = new Set(['from', 'join', 'using', 'into', 'update', 'lock',
  */
 const BEFORE_UPDATE = new Set(['(', ')', 'analyze', 'verbose']);
 const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'order', 'limit', 'for', 'returning']);
+const SESSION_LOCK = /^"?pg_(try_)?advisory_lock(_shared)?"?$/;
+
+/** Whether a query takes a session-level advisory lock. Most queries are not split into tokens. */
+export const takesSessionLock = (text: string): boolean =>
+  /advisory_lock/i.test(text) &&
+  tokenize(text).some((tokens) => tokens.some((token, index) => SESSION_LOCK.test(token) && tokens[index + 1] === '('));
 
 /** Scans the tokens of a query for writes, locks and table names. It is a heuristic, and does not parse the SQL. */
 export function accessOf(text: string): Access {
