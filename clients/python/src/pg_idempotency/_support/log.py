@@ -11,11 +11,14 @@ logger = logging.getLogger("pg_idempotency")
 _warned: set[str] = set()
 
 
-def warn_once(message: str, entry: Entry | None = None) -> None:
-    """Logs the message once per process. It must not contain request data, so that the set stays small."""
+def warn_once(message: str, entry: Entry | None = None, *, prefix: str = "") -> None:
+    """Logs the message once per process. It must not contain request data, so that the set stays small.
+
+    A different `prefix` does not make it a new message.
+    """
     if not has_warned(message):
         _warned.add(message)
-        logger.warning("%s", with_entry(message, entry) if entry else message)
+        logger.warning("%s%s", prefix, with_entry(message, entry) if entry else message)
 
 
 def fields(**values: object) -> str:

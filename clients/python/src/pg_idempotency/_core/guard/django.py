@@ -8,10 +8,13 @@ from collections.abc import Callable
 from typing import Any, Self, TypeGuard
 
 from django.db.backends.signals import connection_created
+from django.db.transaction import atomic
 
 from ..._database.drivers import Django
 from ..._database.exclusive import current_guard
+from ..._support.log import best_effort
 from .rules import SECOND_CONNECTION, Guard, report_shared_pool
+from .statements import SESSION_UNLOCKS
 
 
 class DjangoGuard(Guard):
@@ -23,6 +26,7 @@ class DjangoGuard(Guard):
         self.connection, self.transaction = connection, transaction
         self.is_undone = False
         """The application has rolled back to a savepoint that precedes the reservation."""
+        self._failed_unlocks: list[tuple[object, object]] = []
 
     def __enter__(self) -> Self:
         self.is_undone = False
@@ -41,15 +45,26 @@ class DjangoGuard(Guard):
         if not self.transaction:  # This guards the callback of a core function, not a view.
             super().reservation_undone()
 
+    def retry_unlocks(self) -> None:
+        """Repeats the advisory unlocks that failed in the transaction, because a rollback keeps session-level locks."""
+        while self._failed_unlocks and not self.connection.needs_rollback:
+            unlock = self._failed_unlocks.pop()
+            with best_effort("release an advisory lock"), atomic(self.connection.alias):
+                with self.connection.cursor() as cursor:
+                    cursor.execute(*unlock)
+                self.connection.set_rollback(True)  # The statement may also write, which must not commit without a key.
+
     def _observe(
         self, execute: Callable[..., object], sql: object, parameters: object, many: bool, context: Any
     ) -> Any:
         """An execute wrapper that shows each statement and its result to the guard."""
-        self.before(sql, parameters, self.transaction and self.transaction())
         try:
+            self.before(sql, parameters, self.transaction and self.transaction())
             result = execute(sql, parameters, many, context)
         except Exception as error:
             self.failed(error)
+            if len(statements := self.parse(sql)) == 1 and statements[0].session_locks & SESSION_UNLOCKS:
+                self._failed_unlocks.append((sql, parameters))
             raise
         self.after(sql, context["cursor"].rowcount)
         return result

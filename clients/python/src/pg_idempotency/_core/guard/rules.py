@@ -9,7 +9,7 @@ from ..._database.exclusive import NO_HANDLER, current_guard
 from ..._database.statements import IDLE, IN_TRANSACTION, literal
 from ..._support.log import warn_once
 from ...errors import ConfigurationError, Entry, UnavailableError, setup_error, sqlstate
-from .statements import Kind, Statement, parse
+from .statements import SESSION_LOCKS, Kind, Statement, parse
 
 ENDS_TRANSACTION = "the handler committed or rolled back the transaction that holds its key; use a savepoint instead"
 SECOND_CONNECTION = (
@@ -142,6 +142,8 @@ class Guard:
         for statement in self.parse(sql):
             if statement.kind in (Kind.RELEASE, Kind.ROLLBACK_TO):
                 continue
+            if statement.session_locks and self.route_name:
+                self.note_session_lock(statement)
             self.check()
             self.is_used = True
             if statement.kind is Kind.END:
@@ -159,7 +161,7 @@ class Guard:
         if not self.is_watching:
             return
         statements, self.is_aborted = self.parse(sql), False
-        for kind, savepoint, _, functions in statements:
+        for kind, savepoint, _, functions, _ in statements:
             if kind is not Kind.READ:
                 self.has_just_written = kind is Kind.WRITE
             if kind is Kind.SAVEPOINT:
@@ -201,6 +203,16 @@ class Guard:
         set_role(str(self._reserving_role))
         yield
         set_role(str(role))
+
+    def note_session_lock(self, statement: Statement) -> None:
+        """Is called before a route's handler takes or releases a session-level advisory lock."""
+        if statement.session_locks & SESSION_LOCKS:
+            warn_once(
+                "the handler took a session-level advisory lock in the request's transaction; if it unlocks before the "
+                "request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead",
+                "a-lock-ends-before-the-commit",
+                prefix=f"{self.route_name}: ",
+            )
 
     def reservation_undone(self) -> None:
         """Fails the request, because the application has rolled back to a savepoint that precedes the reservation."""

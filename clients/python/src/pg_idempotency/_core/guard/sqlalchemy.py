@@ -10,13 +10,14 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import Connection, Engine, Pool, QueuePool, event
 from sqlalchemy.orm import Session
+from sqlalchemy.pool import ConnectionPoolEntry
 
 from ..._database.drivers import is_postgresql_dialect
 from ..._database.exclusive import current_guard
 from ..._support.private_names import max_overflow
 from ...errors import UnavailableError
 from .rules import AFTER_THE_END, ENDS_TRANSACTION, SECOND_CONNECTION, Guard, report_shared_pool, unsupported
-from .statements import Kind
+from .statements import Kind, Statement
 
 UNPROTECTED_OPTION = "idempotency_unprotected"
 SEVERAL_ENGINES = (
@@ -24,6 +25,8 @@ SEVERAL_ENGINES = (
     "commit without the key; use one engine for this session, or give an engine whose writes may be repeated the "
     f"execution option {UNPROTECTED_OPTION}=True"
 )
+_LOCKED_BY = "pg_idempotency_locked_by"
+"""In a connection's `info`, the guards whose handlers have used a session-level advisory lock since its checkout."""
 _by_connection: WeakKeyDictionary[Connection, tuple["SqlAlchemyGuard", ...]] = WeakKeyDictionary()
 _by_session: WeakKeyDictionary[Session, "SqlAlchemyGuard"] = WeakKeyDictionary()
 _routed: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
@@ -79,6 +82,11 @@ class SqlAlchemyGuard(Guard):
     def reservation_undone(self) -> None:
         if not self.yield_to_application(True):
             super().reservation_undone()
+
+    def note_session_lock(self, statement: Statement) -> None:
+        super().note_session_lock(statement)
+        if self.connection:
+            self.connection.info.setdefault(_LOCKED_BY, set()).add(self)
 
     def note_routed(self, connection: Connection) -> None:
         """Notes a connection that the session uses."""
@@ -200,6 +208,13 @@ def _rollback(connection: Connection) -> None:
         if guard.is_watching and not guard.yield_to_application(True) and not guard.failure:
             lost = UnavailableError("the connection was lost; retry with the same key")
             guard.failure = lost if connection.invalidated else unsupported(ENDS_TRANSACTION)
+
+
+@event.listens_for(Pool, "checkin")
+def _close_if_locked(_driver_connection: object, entry: ConnectionPoolEntry) -> None:
+    """Closes a connection whose unlock a guard may have rejected. Until now, middleware could hold locks on it too."""
+    if any(guard.failure for guard in entry.info.pop(_LOCKED_BY, ())):
+        entry.invalidate()
 
 
 def _has_written(connection: Connection) -> bool:

@@ -34,6 +34,8 @@ class Statement(NamedTuple):
     """The name and the argument is_local of each setting that it changes."""
     functions: frozenset[str] = frozenset()
     """The names that a query of the kind CALL may call, without their schemas. Empty for another command."""
+    session_locks: frozenset[str] = frozenset()
+    """The members of `SESSION_LOCKS` and `SESSION_UNLOCKS` that it calls."""
 
     def changed_settings(self, parameters: object) -> Iterator[tuple[str | None, bool]]:
         """Yields each name, or None if it is computed, and whether the change can be local to the transaction."""
@@ -66,6 +68,8 @@ _NOT_CALLS = frozenset(
     least count sum min max avg lower upper length now extract varchar numeric timestamp date_trunc array_agg string_agg
     row_number nextval current_setting set_config""".split()
 )
+SESSION_LOCKS = {"pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared"}
+SESSION_UNLOCKS = {"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
 # SET SCHEMA and SET SESSION AUTHORIZATION change settings that have other names.
 _SPELLED_SETTINGS = {
     "schema": "search_path",
@@ -130,14 +134,16 @@ def _classify(tokens: list[Operand]) -> Statement:
     if first in ("begin", "start") and "only" in tokens:  # In a transaction, this acts as SET TRANSACTION READ ONLY.
         return _classify(["set", "transaction"])
     settings = tuple(_set_config_calls(tokens))
-    kind = _kind(tokens)
+    functions = _functions(tokens)
+    kind, locks = _kind(tokens, functions), functions & (SESSION_LOCKS | SESSION_UNLOCKS)
     if kind is Kind.CALL and first in _QUERIES:
-        return Statement(kind, settings=settings, functions=_functions(tokens))
+        return Statement(kind, settings=settings, functions=functions, session_locks=locks)
     # A SELECT of set_config() without FROM reads no table, so it counts as SET.
-    return Statement(Kind.SET if settings and kind is Kind.READ and "from" not in tokens else kind, settings=settings)
+    only_sets = settings and kind is Kind.READ and "from" not in tokens
+    return Statement(Kind.SET if only_sets else kind, settings=settings, session_locks=locks)
 
 
-def _kind(tokens: list[Operand]) -> Kind:
+def _kind(tokens: list[Operand], functions: frozenset[str]) -> Kind:
     """Decides whether a command writes, locks, calls a function or only reads. An unknown command counts as a call."""
     if tokens[0] in _WRITES:
         return Kind.WRITE
@@ -151,7 +157,7 @@ def _kind(tokens: list[Operand]) -> Kind:
     # FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE or FOR KEY SHARE.
     if any(before == "for" and word in ("update", "share", "no", "key") for before, word in pairs):
         return Kind.LOCK
-    return Kind.CALL if _functions(tokens) else Kind.READ
+    return Kind.CALL if functions else Kind.READ
 
 
 def _functions(tokens: list[Operand]) -> frozenset[str]:

@@ -111,6 +111,7 @@ def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any
         raise
     finally:
         for exchange in vars(request).pop(_ADOPTED, ()):
+            exchange.guard.retry_unlocks()  # With ATOMIC_REQUESTS, the rollback follows `close`.
             exchange.report.end(status)
 
 

@@ -150,6 +150,7 @@ class Exchange(Reservation):
     def close(self) -> None:
         self._roll_back()
         self.watching.close()
+        self.guard.retry_unlocks()
 
     def _begin(self) -> http.Response | None:
         """Opens the atomic block and reserves the key, unless an earlier run holds it. Returns any stored response."""

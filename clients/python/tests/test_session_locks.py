@@ -1,0 +1,189 @@
+"""A handler's session-level advisory lock is reported, and does not stay on the connection of a failed request."""
+
+from contextlib import contextmanager, suppress
+
+import django_support
+import pg_idempotency
+import pytest
+from comparison import engine, new_key, reason, rows
+from django.db import DatabaseError, connection
+from django.http import HttpResponse
+from django.test import RequestFactory
+from rules_support import fastapi_app, send_to, serve, until  # noqa: F401
+from sqlalchemy import text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+from test_fastapi_comparison import S, application
+from test_rules_django import execute, protected
+from test_rules_django import serve as serve_view  # noqa: F401
+
+# ruff: noqa: F811
+REMEDY = "pg_advisory_xact_lock"
+# After a leak, a lock that waits would make the later tests hang.
+LOCK, UNLOCK = "SELECT pg_try_advisory_lock(12)", "SELECT pg_advisory_unlock(12)"
+LOCKS = """SELECT objid FROM pg_locks JOIN pg_database AS d ON d.oid = database
+            WHERE locktype = 'advisory' AND datname = current_database()"""
+
+
+@pytest.fixture(autouse=True)
+def held(database):
+    """Returns the numbers of the locks that any session holds."""
+
+    def numbers():
+        return [number for (number,) in database.execute(LOCKS)]
+
+    yield numbers
+    connection.close()
+    engine.dispose()
+    until(lambda: not numbers())
+
+
+@contextmanager
+def locked(run, unlock=UNLOCK):
+    run(LOCK)
+    try:
+        yield
+    finally:
+        run(unlock)
+
+
+def runner(session):
+    return lambda sql: session.execute(text(sql))
+
+
+@pytest.mark.parametrize(
+    ("sql", "warnings"),
+    [
+        ("SELECT pg_advisory_lock(12)", 1),
+        ("SELECT PG_TRY_ADVISORY_LOCK (1, 2)", 1),
+        ('SELECT pg_catalog."pg_advisory_lock_shared"(12)', 1),
+        ("SELECT pg_try_advisory_lock_shared(12)", 1),
+        ("UPDATE seat SET number = 1 WHERE pg_try_advisory_lock(number)", 1),
+        ("SELECT pg_advisory_xact_lock(12), pg_try_advisory_xact_lock_shared(13)", 0),
+        ("SELECT 'pg_advisory_lock(12)' AS pg_advisory_lock -- pg_advisory_lock(12)", 0),
+    ],
+)
+def test_one_warning_per_process(serve, logged, held, sql, warnings):
+    def work(run):
+        run(sql)
+        run("SELECT pg_advisory_unlock_all()")
+        assert not (warnings and held())
+
+    send = serve(lambda session: work(runner(session)) or session.commit())
+    assert (send({}).status_code, logged(REMEDY)) == (201, [])
+    assert (send(new_key()).status_code, len(logged(REMEDY))) == (201, warnings)
+    send = django_support.sender(protected(lambda _: work(execute) or HttpResponse()))
+    assert (send(new_key()).status_code, len(logged(REMEDY))) == (200, warnings)
+
+
+def test_no_warning_outside_a_route(logged):
+    pg_idempotency.once(connection, "ada", "lock:v1", "k", {}, lambda _: execute(f"{LOCK}; {UNLOCK}"))
+    assert not logged(REMEDY)
+
+
+FAILURES = {
+    "sql": lambda: execute("SELECT 1 / 0"),
+    "orm": lambda: django_support.add(None),
+    "rejected": lambda: execute("COMMIT"),
+}
+
+
+@pytest.mark.parametrize("failure", FAILURES)
+@pytest.mark.parametrize("caught", [(), DatabaseError], ids=["raised", "caught"])
+def test_django_releases_only_the_views_lock(serve_view, atomic_requests, held, logged, failure, caught):
+    def view(request):
+        with suppress(caught), locked(execute):
+            FAILURES[failure]()
+        return HttpResponse(status=400)
+
+    execute("SELECT pg_advisory_lock(5)")  # As a middleware would.
+    assert serve_view(view)(new_key()).status_code >= 400
+    assert held() == [5] and len(logged(REMEDY)) == 1
+
+
+def test_django_view_that_is_called_directly(held):
+    @protected
+    def view(request):
+        with locked(execute):
+            execute("SELECT 1 / 0")
+
+    with pytest.raises(DatabaseError):
+        view(RequestFactory().post("/", headers=new_key()))
+    assert not held()
+
+
+@pytest.mark.parametrize("unlock", [f"{UNLOCK}, add_entry('a')", f"{UNLOCK}, add_entry('a'); COMMIT"])
+def test_django_commits_nothing_with_the_unlock(serve_view, database, unlock):
+    def view(request):
+        with locked(execute, unlock):
+            execute("SELECT 1 / 0")
+
+    assert (serve_view(view)(new_key()).status_code, rows(database)) == (500, [])
+
+
+def rejected(session):
+    with locked(runner(session)):
+        session.execute(text("COMMIT"))
+
+
+def rejected_before_the_unlock(session):
+    with locked(runner(session)):
+        try:
+            session.execute(text("COMMIT"))
+        finally:
+            session.rollback()  # The next statement is a SAVEPOINT.
+
+
+@pytest.mark.parametrize("handler", [rejected, rejected_before_the_unlock])
+def test_sqlalchemy_releases_the_lock_after_a_rejection(serve, held, handler):
+    assert serve(handler)(new_key()).status_code == 500
+    until(lambda: not held())
+
+
+def test_sqlalchemy_in_the_applications_block(held):
+    def session():
+        with Session(engine) as current, current.begin():
+            yield current
+
+    assert send_to(fastapi_app(rejected, session=session))(new_key()).status_code == 500
+    until(lambda: not held())
+
+
+def test_sqlalchemy_leaves_the_application_its_connection(held):
+    def session():
+        with Session(own) as current:
+            yield current
+
+    with engine.connect() as own:
+        own.execute(text("SELECT pg_advisory_lock(5)"))
+        own.commit()
+        assert send_to(fastapi_app(rejected, session=session))(new_key()).status_code == 500
+        assert own.scalar(text("SELECT pg_advisory_unlock(5)"))
+    until(lambda: not held())
+
+
+@pytest.mark.parametrize("driver", ["asyncpg", "psycopg"])
+def test_asynchronous_sqlalchemy(held, driver):
+    pooled = create_async_engine(f"postgresql+{driver}://shop@")
+
+    async def session():
+        async with AsyncSession(pooled) as current:
+            yield current
+
+    async def endpoint(current: S):
+        await current.run_sync(rejected)
+
+    assert reason(send_to(application(endpoint, session, mode="transaction"))(new_key())) == (500, "configuration")
+    until(lambda: not held())
+
+
+def test_sqlalchemy_reuses_the_connection_after_a_success(serve):
+    backends = set()
+
+    def handler(session):
+        with locked(runner(session)):
+            backends.add(session.scalar(text("SELECT pg_backend_pid()")))
+        session.commit()
+
+    engine.dispose()
+    assert [serve(handler)(new_key()).status_code for _ in range(2)] == [201, 201] and len(backends) == 1
