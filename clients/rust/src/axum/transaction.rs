@@ -28,6 +28,9 @@ use crate::transaction::begin::{Open, Slot, State};
 /// savepoint, and never send `COMMIT` or `ROLLBACK` yourself. Middleware can extract `Tx` too, if it drops it before
 /// the handler runs.
 ///
+/// Use `pg_advisory_xact_lock` instead of `pg_advisory_lock` or sqlx's `PgAdvisoryLock`. An unlock precedes the commit,
+/// and fails after a database error, which leaves the lock on the pooled connection.
+///
 /// ```
 /// # use pg_idempotency::{Error, axum::Tx};
 /// async fn create(mut tx: Tx, item: String) -> Result<(), Error> {

@@ -76,3 +76,27 @@ async fn local_role_needs_a_reset_or_access() {
     run(grant).await;
     assert_eq!(post("b", "").await, (200, vec![role.clone()]));
 }
+
+/// `Tx` is a transaction with or without a key, so an unlock fails after an error, as in a transaction of sqlx. Checks
+/// that, and the remedy in the documentation of `Tx`.
+#[tokio::test]
+async fn advisory_lock_after_an_error_is_as_in_any_transaction() {
+    let database = Database::new(1).await;
+    for (lock, stays) in [("SELECT pg_advisory_lock(12)", true), ("SELECT pg_advisory_xact_lock(12)", false)] {
+        let work = async move |tx: &mut PgConnection| {
+            tx.execute(lock).await?;
+            let result = insert(tx, "\0").await;
+            tx.execute("SELECT pg_advisory_unlock(12)").await?;
+            result.map(drop)
+        };
+        let app = app(async move |mut tx: Tx| work(&mut tx).await, database.layer().mode(Mode::Transaction));
+        for request in [None, Some(axum::http::Request::post("/")), Some(keyed("k"))] {
+            match request {
+                Some(request) => assert_eq!(send(&app, request).await.status, 500),
+                None => assert!(work(&mut database.pool.begin().await.unwrap()).await.is_err()),
+            }
+            let unlock = sqlx::query_scalar::<_, bool>("SELECT pg_advisory_unlock(12)");
+            assert_eq!(unlock.fetch_one(&database.pool).await.unwrap(), stays, "{lock}");
+        }
+    }
+}
