@@ -28,3 +28,10 @@ test('the manifest for git installations describes the same package', () => {
 test('the README has no relative links, which a registry would break', () => {
   assert.doesNotMatch(readFileSync(new URL('../README.md', import.meta.url), 'utf8'), /\]\((?!https:)/);
 });
+
+// npm resolves the peers of an optional peer too, and Drizzle's conflict with React 18. Without the second entry, strict
+// pnpm and Yarn would not let the package import the application's Drizzle.
+test('drizzle-orm is declared only in peerDependenciesMeta', () => {
+  assert.equal(manifest.peerDependencies['drizzle-orm'], undefined);
+  assert.deepEqual(manifest.peerDependenciesMeta['drizzle-orm'], { optional: true });
+});
