@@ -70,13 +70,15 @@ const STEPS: [fn(); 7] = [
 #[allow(non_snake_case)]
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn _PG_init() {
-    thread_local! {
-        static DONE: Cell<usize> = const { Cell::new(0) };
-    }
-    while let Some(step) = STEPS.get(DONE.get()) {
-        step();
-        DONE.set(DONE.get() + 1);
-    }
+    pg::memory::allocator::with_spare_block(|| {
+        thread_local! {
+            static DONE: Cell<usize> = const { Cell::new(0) };
+        }
+        while let Some(step) = STEPS.get(DONE.get()) {
+            step();
+            DONE.set(DONE.get() + 1);
+        }
+    });
 }
 
 /// Called before commit. Fails if the transaction has an unfinished reservation, or has both begun and finished an

@@ -41,8 +41,7 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
     // caught a PostgreSQL error, after which the executor must not continue until an abort has cleaned up.
     let run = || {
         context::naming(&call.subject, || {
-            memory::allocator::with_spare_block(|| body(&call))
-                .unwrap_or_else(|error| errors::raise(error.into()))
+            body(&call).unwrap_or_else(|error| errors::raise(error.into()))
         })
     };
     if citus::is_installed() && call.is_volatile_function() {

@@ -22,7 +22,7 @@ unsafe extern "C-unwind" {
 
 /// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
 pub fn naming<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
-    unsafe extern "C-unwind" fn on_report(subject: *mut c_void) {
+    unsafe extern "C-unwind" fn name_subject(subject: *mut c_void) {
         // SAFETY: `naming` passed a reference that it holds for as long as the callback is registered.
         let Some(identity) = unsafe { &*subject.cast::<Subject<'_>>() }.get() else {
             return;
@@ -39,7 +39,7 @@ pub fn naming<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
         }
     }
     with_callback(
-        on_report,
+        name_subject,
         core::ptr::from_ref(subject).cast_mut().cast(),
         body,
     )
@@ -68,6 +68,17 @@ pub(super) fn with_callback<T>(
     // SAFETY: `_restore` unlinks `callback` before `callback` goes out of scope, also during unwinding.
     unsafe { pg_sys::error_context_stack = &raw mut callback };
     body()
+}
+
+/// Whether a caller is inside [`with_callback`] with this `argument`.
+pub(super) fn has_callback(argument: *mut c_void) -> bool {
+    // SAFETY: each callback in the list belongs to an active frame.
+    unsafe {
+        core::iter::successors(pg_sys::error_context_stack.as_ref(), |it| {
+            it.previous.as_ref()
+        })
+        .any(|callback| callback.arg == argument)
+    }
 }
 
 /// Writes the same line as the SQL edition's `idempotency_key_error()`.

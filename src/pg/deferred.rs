@@ -6,6 +6,7 @@
 //! which the server rejects deferred triggers.
 
 use crate::pg::errors::{self, ErrorReport, RaisedError};
+use crate::pg::memory::allocator;
 use crate::pg::syscache::{attribute, cells, name as text};
 use crate::pg::unguarded;
 use core::cell::Cell;
@@ -97,50 +98,52 @@ unsafe fn finish_next(query: *mut QueryDesc) {
 /// it as a security-restricted operation, in which PostgreSQL rejects deferred triggers.
 #[pg_guard]
 unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
-    let finish = || {
-        // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
-        unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
-    };
-    // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
-    let triggers = unsafe { deferrable_triggers(query) };
-    if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
-        return finish();
-    }
-    let restricted = pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
-    let mut user = pg_sys::InvalidOid;
-    let mut context = 0;
-    // SAFETY: reads backend-local variables.
-    unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
-    // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this module
-    // set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers itself.
-    let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
-        context & !restricted
-    } else {
-        context
-    };
-    let caller_outranks_owner = outer & restricted != 0;
-    let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
-    let (runs_as, inside) = if is_safe || caller_outranks_owner {
-        (RunsAs::Switched, outer)
-    } else {
-        (RunsAs::Restricted(user), outer | restricted)
-    };
-    let refusal = |raised: &RaisedError| {
-        let is_rejected = raised.sqlstate() == "42501" && raised.is_raised_in(REJECTED_IN);
-        (is_rejected && !triggers.is_empty())
-            .then(|| Box::new(refusal(&triggers, caller_outranks_owner)))
-    };
-    let finished = || {
-        finish();
-        Ok(())
-    };
-    // SAFETY: the security context is restored below, or by the abort of the (sub)transaction.
-    unsafe { pg_sys::SetUserIdAndSecContext(user, inside) };
-    if let Err(report) = within(runs_as, || errors::translating(finished, refusal)) {
-        errors::raise(*report);
-    }
-    // SAFETY: restores the user ID and security context saved above.
-    unsafe { pg_sys::SetUserIdAndSecContext(user, context) };
+    allocator::with_spare_block(|| {
+        let finish = || {
+            // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
+            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
+        };
+        // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
+        let triggers = unsafe { deferrable_triggers(query) };
+        if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
+            return finish();
+        }
+        let restricted = pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
+        let mut user = pg_sys::InvalidOid;
+        let mut context = 0;
+        // SAFETY: reads backend-local variables.
+        unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
+        // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this module
+        // set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers itself.
+        let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
+            context & !restricted
+        } else {
+            context
+        };
+        let caller_outranks_owner = outer & restricted != 0;
+        let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
+        let (runs_as, inside) = if is_safe || caller_outranks_owner {
+            (RunsAs::Switched, outer)
+        } else {
+            (RunsAs::Restricted(user), outer | restricted)
+        };
+        let refusal = |raised: &RaisedError| {
+            let is_rejected = raised.sqlstate() == "42501" && raised.is_raised_in(REJECTED_IN);
+            (is_rejected && !triggers.is_empty())
+                .then(|| Box::new(refusal(&triggers, caller_outranks_owner)))
+        };
+        let finished = || {
+            finish();
+            Ok(())
+        };
+        // SAFETY: the security context is restored below, or by the abort of the (sub)transaction.
+        unsafe { pg_sys::SetUserIdAndSecContext(user, inside) };
+        if let Err(report) = within(runs_as, || errors::translating(finished, refusal)) {
+            errors::raise(*report);
+        }
+        // SAFETY: restores the user ID and security context saved above.
+        unsafe { pg_sys::SetUserIdAndSecContext(user, context) };
+    });
 }
 
 /// A trigger that may be deferred, with the names that the error message and its hint need.

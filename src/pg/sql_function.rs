@@ -20,19 +20,27 @@ macro_rules! sql_functions {
                 &VERSION_1
             }
 
-            #[no_mangle]
+            #[export_name = stringify!($symbol)]
+            extern "C-unwind" fn sql_function(
+                frame: pgrx::pg_sys::FunctionCallInfo,
+            ) -> pgrx::pg_sys::Datum {
+                // SAFETY: the server calls this function, which has no guard and owns nothing that needs dropping.
+                unsafe { $crate::pg::memory::allocator::require_spare_block() };
+                sql_function_guarded(frame)
+            }
+
             #[pgrx::pg_guard]
-            extern "C-unwind" fn $symbol(
+            extern "C-unwind" fn sql_function_guarded(
                 frame: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
                 // SAFETY: PostgreSQL uses the version-1 calling convention, which the `pg_finfo_` function above
                 // declares.
-                unsafe {
+                $crate::pg::memory::allocator::with_spare_block(|| unsafe {
                     $crate::pg::call::dispatch(frame, |call| {
                         let mut _next = 0..;
                         $body(call $(, $crate::pg::call::argument::$argument::of(call, &mut _next))*)
                     })
-                }
+                })
             }
         };)*
 

@@ -153,6 +153,8 @@ pub fn statement_start() -> i64 {
 ///
 /// Their thread-local state must have no destructor. If another library calls `exit()`, destructors run before the
 /// server aborts the transaction. A callback would then panic, and the transaction's locks would never be released.
+///
+/// `ended` and `subtransaction_ended` must not raise an error, which the server could only answer with a PANIC.
 #[derive(Clone, Copy)]
 pub struct Callbacks {
     /// Runs before COMMIT or PREPARE, after deferred triggers. A returned error aborts the transaction.
@@ -199,29 +201,31 @@ fn check() {
 /// Runs the checks before a commit or PREPARE, and clears this backend's state when the transaction ends.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
-    let Some(callbacks) = callbacks() else {
-        return;
-    };
-    match event {
-        // These events occur after deferred triggers have run, so the check also sees keys that such triggers reserved.
-        XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
-            check();
-            citus::require_atomic_commit();
-            (callbacks.ending)(event == XactEvent::XACT_EVENT_PRE_PREPARE);
-            if IS_COMMIT_FORCED.get() {
-                finish_forced_commit();
+    allocator::with_spare_block(|| {
+        let Some(callbacks) = callbacks() else {
+            return;
+        };
+        match event {
+            // These events occur after deferred triggers have run, so the check also sees keys that such triggers reserved.
+            XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
+                check();
+                citus::require_atomic_commit();
+                (callbacks.ending)(event == XactEvent::XACT_EVENT_PRE_PREPARE);
+                if IS_COMMIT_FORCED.get() {
+                    finish_forced_commit();
+                }
             }
+            XactEvent::XACT_EVENT_COMMIT
+            | XactEvent::XACT_EVENT_ABORT
+            | XactEvent::XACT_EVENT_PREPARE => {
+                IS_COMMIT_FORCED.set(false);
+                first::clear();
+                citus::clear_writes();
+                (callbacks.ended)();
+            }
+            _ => {}
         }
-        XactEvent::XACT_EVENT_COMMIT
-        | XactEvent::XACT_EVENT_ABORT
-        | XactEvent::XACT_EVENT_PREPARE => {
-            IS_COMMIT_FORCED.set(false);
-            first::clear();
-            citus::clear_writes();
-            (callbacks.ended)();
-        }
-        _ => {}
-    }
+    });
 }
 
 #[pgrx::pg_guard]
@@ -231,16 +235,18 @@ unsafe extern "C-unwind" fn subtransaction_event(
     parent: pg_sys::SubTransactionId,
     _argument: *mut c_void,
 ) {
-    let Some(callbacks) = callbacks() else {
-        return;
-    };
-    match event {
-        SubXactEvent::SUBXACT_EVENT_COMMIT_SUB => {
-            (callbacks.subtransaction_ended)(subtransaction, Some(parent));
+    allocator::with_spare_block(|| {
+        let Some(callbacks) = callbacks() else {
+            return;
+        };
+        match event {
+            SubXactEvent::SUBXACT_EVENT_COMMIT_SUB => {
+                (callbacks.subtransaction_ended)(subtransaction, Some(parent));
+            }
+            SubXactEvent::SUBXACT_EVENT_ABORT_SUB => {
+                (callbacks.subtransaction_ended)(subtransaction, None);
+            }
+            _ => {}
         }
-        SubXactEvent::SUBXACT_EVENT_ABORT_SUB => {
-            (callbacks.subtransaction_ended)(subtransaction, None);
-        }
-        _ => {}
-    }
+    });
 }

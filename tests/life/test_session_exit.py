@@ -7,14 +7,6 @@ import pytest
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
-INSTALL = """module=$HARNESS_CLUSTER/session_exit.so
-             cc -shared -fPIC -Wall -Werror -I "$("$PG_CONFIG" --includedir-server)" \
-                 -isystem "$("$PG_CONFIG" --includedir)" -isystem scripts/include tests/life/session_exit.c -o "$module"
-             chmod a+rx "$module"
-             sql -c 'CREATE EXTENSION idempotency'
-             for name in delay_exit exit_directly; do
-                 sql -c "CREATE FUNCTION $name() RETURNS void LANGUAGE c AS '$module'"
-             done"""
 # The timer runs during the key's INSERT. It ignores triggers, so a constraint terminates the session instead.
 TERMINATE_IN_INSERT = """CREATE FUNCTION terminate() RETURNS bool LANGUAGE sql
                              AS 'SELECT pg_terminate_backend(pg_backend_pid()); SELECT true FROM pg_sleep(600)';
@@ -22,9 +14,8 @@ TERMINATE_IN_INSERT = """CREATE FUNCTION terminate() RETURNS bool LANGUAGE sql
 
 
 @pytest.fixture
-def log(sh, start_server):
-    start_server()
-    sh.run(INSTALL)
+def log(sh, server_with_module):
+    server_with_module("session_exit", "delay_exit() RETURNS void", "exit_directly() RETURNS void")
     return Path(sh.env["HARNESS_CLUSTER"], "server.log")
 
 

@@ -8,6 +8,7 @@ from harness.definitions import read_conditions, read_limits
 from harness.shell import ROOT, lock, names
 
 UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().splitlines()
+SOURCE_CHECKS = "unsafe boundary entries length imports cycles paths".split()
 EXTENSION_SQL = r"^sql/(?!idempotency--|hosted/).*\.sql$"
 
 
@@ -101,7 +102,7 @@ class TestSource:
             lines = (ROOT / path).read_text().splitlines()
             assert len(lines) <= 400 and max(map(len, lines)) <= 120, f"{path} exceeds 400 lines or 120 columns"
 
-    @pytest.mark.parametrize("name", [f"sources_{it}" for it in "unsafe boundary length imports cycles paths".split()])
+    @pytest.mark.parametrize("name", [f"sources_{it}" for it in SOURCE_CHECKS])
     def test_layout(self, sh, name):
         sh.run('python3 -B tests/harness/lint/sources.py "$ROOT" "$1"', name.removeprefix("sources_"))
 

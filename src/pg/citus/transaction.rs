@@ -5,7 +5,7 @@
 //! distributed INSERT has no enclosing `ExecutorRun`. This module provides one: it executes a SELECT without columns,
 //! and runs the call in the `DestReceiver` callback that receives the row.
 
-use crate::pg::memory::Memory;
+use crate::pg::memory::{allocator, Memory};
 use crate::pg::setting;
 use crate::pg::spi::Connection;
 use core::cell::OnceCell;
@@ -68,7 +68,9 @@ unsafe extern "C-unwind" fn receive_row(
     _row: *mut pg_sys::TupleTableSlot,
     receiver: *mut pg_sys::DestReceiver,
 ) -> bool {
-    // SAFETY: the executor passes back the pointer to the Receiver that `inside_executor` gave it.
-    unsafe { ((*receiver.cast::<Receiver<'_>>()).on_row)() };
-    true
+    allocator::with_spare_block(|| {
+        // SAFETY: the executor passes back the pointer to the Receiver that `inside_executor` gave it.
+        unsafe { ((*receiver.cast::<Receiver<'_>>()).on_row)() };
+        true
+    })
 }

@@ -1,12 +1,12 @@
-//! Keeps a failed Rust allocation from aborting the process, which would restart the whole server.
+//! Keeps a lack of memory from restarting the server. Rust aborts the process if an allocation fails. pgrx copies each
+//! error that passes through Rust, and retries a failed copy until the error stack overflows, which is a PANIC.
 //!
 //! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200 on failure.
-//! 2. Other allocations are small. If one fails, a spare block is freed to make room for it, and the next call raises
-//!    53200 unless the block can be allocated again.
-//! 3. If that is not enough, as when pgrx copies a huge error message, only this session ends, with FATAL 53200. An
-//!    allocator must not unwind, so it cannot raise an ERROR.
+//! 2. Other allocations, and most errors, are small. If there is no room for one, a spare block is freed, and the next
+//!    SQL function raises 53200 unless the block can be allocated again.
+//! 3. If that is not enough, as for a huge error message, only this session ends, with FATAL 53200.
 
-use crate::pg::context;
+use crate::pg::{context, unguarded};
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::Cell;
 use core::ffi::{c_char, c_int, c_void};
@@ -15,19 +15,24 @@ use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
 use std::alloc::System;
 use std::collections::TryReserveError;
 
-/// The layout of the spare block, which is freed to make room when an allocation fails. It is never written, so it
-/// takes address space but no physical memory. Its size is twice the 1 MiB that glibc maps when it cannot extend the
-/// heap.
-const SPARE: Layout = Layout::new::<[u8; 2 << 20]>();
+/// The most free memory that a small allocation can need. PostgreSQL reduces a context's next block to this size before
+/// it gives up, and glibc maps as much when it cannot extend the heap.
+const MIN_ROOM: usize = 1 << 20;
+
+/// The layout of the spare block. It is never written, so it takes address space but no physical memory.
+const SPARE: Layout = Layout::new::<[u8; 2 * MIN_ROOM]>();
 
 const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
 
 thread_local! {
     static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
     static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
-    /// Holds [`end_session`], which calls the server. The pointer is set at run time because a direct call would not
-    /// link into unit tests, which use this allocator without the server.
-    static END_SESSION: Cell<Option<fn()>> = const { Cell::new(None) };
+    /// Whether an allocation has failed, and freed the spare block, since the server last entered the library.
+    static HAS_RUN_OUT: Cell<bool> = const { Cell::new(false) };
+    /// The registration of [`error_memory_reset`]. Its `func` is `None` while it is not registered.
+    static ON_RESET: Cell<pg_sys::MemoryContextCallback> = const {
+        Cell::new(pg_sys::MemoryContextCallback { func: None, arg: null_mut(), next: null_mut() })
+    };
     static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -42,6 +47,10 @@ unsafe extern "C-unwind" {
 
 /// Runs a `try_reserve`, as in `reserve(|| map.try_reserve(1))`. Raises 53200 if it fails.
 pub fn reserve(try_reserve: impl FnOnce() -> Result<(), TryReserveError>) {
+    // Fail while the freed block still has room for the error.
+    if HAS_RUN_OUT.get() {
+        raise_out_of_memory();
+    }
     CALLER_HANDLES_FAILURE.set(true);
     let reserved = try_reserve();
     CALLER_HANDLES_FAILURE.set(false);
@@ -73,28 +82,66 @@ pub fn collect<T>(elements: impl IntoIterator<Item = T>) -> Vec<T> {
     vector
 }
 
-/// Runs the body of an SQL function after allocating the spare block ([`SPARE`]). Raises 53200 if the block cannot be
-/// allocated.
+/// Allocates the spare block if the session has none, or raises 53200. Only a SQL function may fail for that reason: an
+/// unrelated statement must not, and an error in an abort callback is a PANIC.
 ///
-/// If the server raises 53200 during `body`, the block is freed to make room for pgrx's copy of the error. Without that
-/// room, pgrx would retry the copy until the error stack overflows, which is a PANIC.
-pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
-    unsafe extern "C-unwind" fn on_report(_argument: *mut c_void) {
-        // SAFETY: context callbacks run while a report is on the error stack.
-        if unsafe { geterrcode() } == OUT_OF_MEMORY {
-            free_spare_block();
-        }
-    }
-
+/// # Safety
+/// Called by the server through Rust frames that have no guard, and that own nothing that needs dropping.
+pub unsafe fn require_spare_block() {
     if SPARE_BLOCK.get().is_null() {
-        END_SESSION.set(Some(end_session));
         // SAFETY: the layout's size is not zero, as `alloc` requires.
         SPARE_BLOCK.set(unsafe { System.alloc(SPARE) });
         if SPARE_BLOCK.get().is_null() {
-            raise_out_of_memory();
+            // SAFETY: the caller guarantees that an error can jump past it.
+            unsafe { report_out_of_memory(PgLogLevel::ERROR) };
         }
     }
-    context::with_callback(on_report, null_mut(), body)
+}
+
+/// Runs `body`, and makes room for pgrx's copy of any error that it raises. This must be the whole body of every
+/// function with `#[pg_guard]`. It allocates nothing and raises no error itself.
+pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
+    HAS_RUN_OUT.set(false);
+    let on_reset = ON_RESET.with(Cell::as_ptr);
+    // SAFETY: the structure and ErrorContext live as long as the process, and `func` prevents a second registration.
+    unsafe {
+        if (*on_reset).func.is_none() {
+            (*on_reset).func = Some(error_memory_reset);
+            unguarded::MemoryContextRegisterResetCallback(pg_sys::ErrorContext, on_reset);
+        }
+    }
+    context::with_callback(make_room_for_error, on_reset.cast(), body)
+}
+
+/// An error context callback. It acts on every error, and not only on 53200, because the copy must not fail even once:
+/// pgrx has not yet removed the context callbacks of the functions that the error has left.
+unsafe extern "C-unwind" fn make_room_for_error(_argument: *mut c_void) {
+    // SAFETY: context callbacks run while a report is on the error stack. It is allocated in ErrorContext.
+    let (sqlstate, size) = unsafe { (geterrcode(), (*pg_sys::ErrorContext).mem_allocated) };
+    // A callback cannot read the report's level, but most notices and warnings have their default SQLSTATE.
+    if sqlstate != 0 && sqlstate != PgSqlErrorCode::ERRCODE_WARNING as c_int {
+        make_room(size);
+    }
+}
+
+/// Makes room if the server runs out of memory while it builds an error, for example for a long statement in its
+/// CONTEXT. The server then resets ErrorContext from within, and would skip [`make_room_for_error`] in the end.
+unsafe extern "C-unwind" fn error_memory_reset(_argument: *mut c_void) {
+    let on_reset = ON_RESET.with(Cell::as_ptr);
+    // SAFETY: the server has unregistered the callback before calling it. The other variables are backend-local.
+    let is_building_error = unsafe {
+        (*on_reset).func = None;
+        pg_sys::CurrentMemoryContext == pg_sys::ErrorContext
+    };
+    if is_building_error && context::has_callback(on_reset.cast()) {
+        make_room(0);
+    }
+}
+
+/// Ensures that `size` bytes can be allocated, by freeing the spare block if necessary. Otherwise ends the session.
+fn make_room(size: usize) {
+    // The allocator does both. `black_box` keeps the compiler from removing the unused allocation.
+    core::hint::black_box(Vec::<u8>::with_capacity(size + MIN_ROOM));
 }
 
 /// Whether the session is ending from inside a failed allocation. Transaction callbacks must then do nothing, because
@@ -106,7 +153,7 @@ pub fn is_ending_session() -> bool {
 fn free_spare_block() {
     let block = SPARE_BLOCK.replace(null_mut());
     if !block.is_null() {
-        // SAFETY: `with_spare_block` allocated the block with this layout, and no other pointer to it exists.
+        // SAFETY: `require_spare_block` allocated the block with this layout, and no other pointer to it exists.
         unsafe { System.dealloc(block, SPARE) };
     }
 }
@@ -114,9 +161,8 @@ fn free_spare_block() {
 #[cold]
 #[allow(clippy::panic)]
 fn raise_out_of_memory() -> ! {
-    free_spare_block();
-    // pgrx converts this panic to an ERROR. Unlike `errors::raise`, a panic needs no `palloc`, and links into unit
-    // tests, which have no server.
+    make_room(0);
+    // pgrx converts this panic to an ERROR. Unlike `errors::raise`, a panic links into unit tests, which have no server.
     std::panic::panic_any(pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY,
         "out of memory",
@@ -124,14 +170,29 @@ fn raise_out_of_memory() -> ! {
     ))
 }
 
+/// An allocator must not unwind, so it cannot raise an ERROR.
+#[cfg(not(test))]
 fn end_session() {
     IS_ENDING_SESSION.set(true);
-    // SAFETY: this is what ereport(FATAL) expands to. It exits the process without unwinding or jumping.
+    // SAFETY: FATAL exits the process without unwinding or jumping. The context callbacks, which would need memory, are
+    // therefore never needed again.
     unsafe {
-        if errstart(PgLogLevel::FATAL as c_int, null()) {
+        pg_sys::error_context_stack = null_mut();
+        report_out_of_memory(PgLogLevel::FATAL);
+    }
+}
+
+/// Reports 53200, using only the memory that the server reserves for errors.
+///
+/// # Safety
+/// With the level ERROR, the callers' frames own nothing that needs dropping.
+unsafe fn report_out_of_memory(level: PgLogLevel) {
+    // SAFETY: this is what `ereport` expands to.
+    unsafe {
+        if errstart(level as c_int, null()) {
             errcode(OUT_OF_MEMORY);
             errmsg(c"out of memory".as_ptr());
-            errfinish(c"allocator.rs".as_ptr(), 0, c"end_session".as_ptr());
+            errfinish(c"allocator.rs".as_ptr(), 0, null());
         }
     }
 }
@@ -151,9 +212,12 @@ fn recover(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
     if CALLER_HANDLES_FAILURE.get() {
         return null_mut();
     }
+    HAS_RUN_OUT.set(true);
     free_spare_block();
     let block = allocate();
-    if let (true, Some(end_session)) = (block.is_null(), END_SESSION.get()) {
+    // Unit tests use this allocator too, but are not linked with the server.
+    #[cfg(not(test))]
+    if block.is_null() {
         end_session();
     }
     block

@@ -4,12 +4,12 @@
 //! first use, and that callback commits the remote transaction. A failing check must abort the transaction before that
 //! remote commit, so the check's callback is registered again after each statement of a transaction that needs it.
 
+use crate::pg::memory::allocator;
 use crate::pg::transaction::check;
 use crate::pg::unguarded;
 use core::cell::Cell;
 use core::ffi::{c_char, c_void};
 use core::ptr::null_mut;
-use pgrx::pg_sys::ffi::pg_guard_ffi_boundary;
 use pgrx::pg_sys::{self, XactEvent};
 
 thread_local! {
@@ -42,7 +42,8 @@ pub fn check_first() {
         }
     }
     IS_NEEDED.set(true);
-    register();
+    // SAFETY: `register` owns nothing that needs dropping.
+    unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| register()) };
 }
 
 /// Stops re-registering the pre-commit check. Called at the end of each transaction.
@@ -50,44 +51,46 @@ pub fn clear() {
     IS_NEEDED.set(false);
 }
 
-fn register() {
+/// # Safety
+/// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
+unsafe fn register() {
     if IS_NEEDED.get() {
         // SAFETY: the callback lives as long as the library. Unregistering it is harmless if it is not registered.
         unsafe {
-            pg_sys::UnregisterXactCallback(Some(about_to_end), null_mut());
-            pg_sys::RegisterXactCallback(Some(about_to_end), null_mut());
+            unguarded::UnregisterXactCallback(Some(about_to_end), null_mut());
+            unguarded::RegisterXactCallback(Some(about_to_end), null_mut());
         }
     }
 }
 
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut c_void) {
-    if matches!(
-        event,
-        XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE
-    ) {
-        // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not change
-        // while the server iterates over it.
-        IS_NEEDED.set(false);
-        check();
-    }
+    allocator::with_spare_block(|| {
+        if matches!(
+            event,
+            XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE
+        ) {
+            // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not change
+            // while the server iterates over it.
+            IS_NEEDED.set(false);
+            check();
+        }
+    });
 }
 
-#[pgrx::pg_guard]
+/// The `ExecutorEnd` hook. Like [`command_ended`], it runs for the session's unrelated statements too, so it has no
+/// guard, which would copy their errors.
 unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: the server's argument is passed unchanged to the next hook, inside an error boundary.
+    // SAFETY: the server's argument is passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
-        pg_guard_ffi_boundary(|| {
-            let next = HOOKS.get().and_then(|hooks| hooks.query);
-            next.unwrap_or(unguarded::standard_ExecutorEnd)(query);
-        });
+        let next = HOOKS.get().and_then(|hooks| hooks.query);
+        next.unwrap_or(unguarded::standard_ExecutorEnd)(query);
+        register();
     }
-    register();
 }
 
 /// The `ProcessUtility` hook. Runs the command, and then registers the check again, so that it stays first.
 #[allow(clippy::too_many_arguments)]
-#[pgrx::pg_guard]
 unsafe extern "C-unwind" fn command_ended(
     statement: *mut pg_sys::PlannedStmt,
     source: *const c_char,
@@ -98,21 +101,19 @@ unsafe extern "C-unwind" fn command_ended(
     receiver: *mut pg_sys::DestReceiver,
     completion: *mut pg_sys::QueryCompletion,
 ) {
-    // SAFETY: the server's arguments are passed unchanged to the next hook, inside an error boundary.
+    // SAFETY: the server's arguments are passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
-        pg_guard_ffi_boundary(|| {
-            let next = HOOKS.get().and_then(|hooks| hooks.command);
-            next.unwrap_or(unguarded::standard_ProcessUtility)(
-                statement,
-                source,
-                is_read_only,
-                context,
-                parameters,
-                environment,
-                receiver,
-                completion,
-            );
-        });
+        let next = HOOKS.get().and_then(|hooks| hooks.command);
+        next.unwrap_or(unguarded::standard_ProcessUtility)(
+            statement,
+            source,
+            is_read_only,
+            context,
+            parameters,
+            environment,
+            receiver,
+            completion,
+        );
+        register();
     }
-    register();
 }

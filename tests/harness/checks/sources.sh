@@ -13,6 +13,10 @@ file() { # PATH: writes standard input to this file of the stub tree.
 fresh() {
     rm -rf "$TREE/src" "$TREE/clients"
     echo 'mod value;' | file src/lib.rs
+    file .github/ARCHITECTURE.md <<'MD'
+| `whole`, `before`, `after`, `lost_guard` | Yes | |
+| `hook` | No | |
+MD
 }
 
 fresh
@@ -70,6 +74,27 @@ RS
 check 'raw functions that are not' 'boundary src/pg/b.rs close|boundary src/pg/b.rs open' "$(found boundary)"
 echo 'use crate::pg::unguarded::{open, clock};' | file src/pg/b.rs
 check 'one that is imported' 'boundary src/pg/b.rs line 1 imports' "$(found boundary | tr '|' '\n' | sort -u | paste -sd'|')"
+
+fresh
+file src/pg/a.rs <<'RS'
+#[pgrx::pg_guard]
+#[allow(unused)]
+pub extern "C-unwind" fn whole() { allocator::with_spare_block(|| { one(); two() }); }
+unsafe extern "C-unwind" fn hook() { unguarded::next() }
+RS
+check 'listed entry points pass' '' "$(found entries boundary)"
+file src/pg/a.rs <<'RS'
+#[pg_guard]
+unsafe extern "C-unwind" fn before() { one(); with_spare_block(two) }
+#[pg_guard]
+unsafe extern "C-unwind" fn after() { with_spare_block(one).unwrap_or_else(raise) }
+RS
+check 'guarded code outside with_spare_block is reported' \
+    'entries src/pg/a.rs after has code outside with_spare_block|entries src/pg/a.rs before has code outside with_spare_block' \
+    "$(found entries)"
+echo 'extern "C" fn lost_guard() {} extern "C" fn new() {}' | file src/pg/a.rs
+check 'an entry point that differs from the list is reported' \
+    'entries src/pg/a.rs lost_guard is not listed|entries src/pg/a.rs new is not listed' "$(found entries)"
 
 fresh
 seq -f '// line %g' 400 | file src/value.rs

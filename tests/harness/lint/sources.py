@@ -6,6 +6,9 @@
 unsafe     'unsafe' is written only below src/pg and src/store/heap.
 boundary   A function of pg::unguarded is called only inside pg_guard_ffi_boundary, or in an 'unsafe fn' whose
            documentation says 'Called inside `pg_guard_ffi_boundary`'; one whose own says 'Raises no error', anywhere.
+           The server also calls it safely through a function that is 'extern' and has no guard.
+entries    The whole body of a function with pg_guard is one call of with_spare_block. Every 'extern' function is in
+           the table of entry points in .github/ARCHITECTURE.md, which says whether it has a guard.
 length     No file of src/ has more than 400 lines.
 imports    No room imports one that is above it or on the same floor. Tests may. In the crate, lib.rs is the top floor,
            so its re-exports cannot hide an import.
@@ -38,6 +41,7 @@ class Source:
     """A file, its text, and its code: comments and literals blanked out, nothing moved."""
 
     def __init__(self, root, path):
+        self.root = root
         self.name = path.relative_to(root).as_posix()
         self.text = path.read_text(encoding="utf-8")
         self.code = blank(self.text)
@@ -95,6 +99,7 @@ def boundary(sources):
         for found in re.finditer(r"\bunguarded::(?:\{|\*)|\buse\s[^;]*\bunguarded::\w", source.code):
             yield f"boundary {source.name} line {source.line(found.start())} imports"
         behind = [*inside_boundaries(source.code), *documented(source)]
+        behind += [body for _, is_guarded, body in entry_points(source) if not is_guarded]
         for found in re.finditer(r"\bunguarded::(\w+)", source.code):
             if found[1] not in harmless and not any(a < found.start() < b for a, b in behind):
                 yield f"boundary {source.name} {found[1]}"
@@ -123,6 +128,28 @@ def documentation(source, at):
         elif not line.startswith("#["):
             break
     return " ".join(reversed(words)).lower()
+
+
+def entry_points(source: Source) -> Iterator[tuple[str, bool, tuple[int, int]]]:
+    """The functions that C can call: each one's name, whether it has a guard, and the position of its body."""
+    definition = r"(?P<attributes>(?:#\[[^\]]*\]\s*)*)(?:pub\S*\s+)?(?:unsafe\s+)?extern\s+fn\s+(?P<name>\w+)"
+    for found in re.finditer(definition, source.code):
+        opened = source.code.find("{", found.end())
+        yield found["name"], "pg_guard" in found["attributes"], (opened, closing(source.code, opened))
+
+
+def entries(sources: list[Source]) -> Iterator[str]:
+    page = (sources[0].root / ".github/ARCHITECTURE.md").read_text(encoding="utf-8")
+    rows = re.findall(r"(?m)^\| (.*?) \| (Yes|No) \|", page)
+    listed = {(name, guard == "Yes") for names, guard in rows for name in re.findall(r"`(\w+)`", names)}
+    for source in sources:
+        for name, is_guarded, (start, end) in [] if source.is_test else entry_points(source):
+            if (name, is_guarded) not in listed:
+                yield f"entries {source.name} {name} is not listed"
+            body = source.code[start + 1 : end].strip().removesuffix(";")
+            call = re.match(r"[$\w:]*\bwith_spare_block\(", body)
+            if is_guarded and not (call and closing(body, call.end() - 1) == len(body) - 1):
+                yield f"entries {source.name} {name} has code outside with_spare_block"
 
 
 def length(sources):
@@ -199,7 +226,7 @@ def paths(sources):
                     yield f"paths {source.name} {name}"
 
 
-CHECKS = {check.__name__: check for check in (unsafe, boundary, length, imports, cycles, paths)}
+CHECKS = {check.__name__: check for check in (unsafe, boundary, entries, length, imports, cycles, paths)}
 
 
 def main(root, *wanted):

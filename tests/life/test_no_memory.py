@@ -1,0 +1,79 @@
+"""An error in a backend that has no memory left ends at most that session. A crash in the log fails each test."""
+
+import re
+
+import pytest
+
+pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
+
+SET_UP = """
+    INSERT INTO account VALUES (1, 1000);
+    CREATE FUNCTION divide(spare jsonb) RETURNS jsonb LANGUAGE sql RETURN to_jsonb(1 / (fill(spare::int) - 1));
+    CREATE FUNCTION fail_twice(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+    BEGIN
+        RETURN to_jsonb(repeat('x', 9000000 * fill(8)));
+    EXCEPTION WHEN out_of_memory THEN
+        RETURN to_jsonb(repeat('x', 9000000 * fill(spare::int)));
+    END $$;
+    CREATE FUNCTION run_long_statement(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+    BEGIN
+        EXECUTE rpad('SELECT repeat(''x'', 9000000 * fill($1)) --', 20000) USING spare::int;
+    END $$;
+    CREATE FUNCTION fail_with_long_context(spare jsonb) RETURNS jsonb LANGUAGE sql RETURN run_long_statement(spare)"""
+RESERVE = "SELECT FROM reserve_request('s', 'a:v1', 'k', '1')"
+ACCEPT = "SELECT FROM accept_message('s', gen_random_uuid()::text)"
+# This error frees the spare block.
+INVALID_CALL = "SELECT debit_once(fill(8), 'k', -1)"
+
+
+@pytest.fixture
+def outcomes(sh, server_with_module):
+    """A function that runs statements in several sessions, each with another number of free chunks for {spare}.
+
+    It returns the different outputs of the sessions. Each has the rows, and the severities and SQLSTATEs of the errors.
+    """
+    server_with_module("no_memory", "fill(int) RETURNS int", "fill_at_commit(int) RETURNS void")
+    sh.run('sql -c "$1"', SET_UP)
+
+    def session(statements, spare):
+        options = [f"--command={it.format(spare=spare)}" for it in ("SET jit = off", *statements)]
+        _, output = sh.attempt('sql -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate "$@"', *options)
+        return " ".join(re.sub(r"(?s)(FATAL:  53200).*", r"\1", output).split())
+
+    return lambda *statements, spares=(0, 1, 2, 3, 8): {session(statements, spare) for spare in spares}
+
+
+def test_unrelated_statement_without_memory(outcomes):
+    unrelated = "EXPLAIN ANALYZE SELECT repeat('x', 9000000 * fill({spare}))"
+    assert outcomes("BEGIN", RESERVE, "ROLLBACK", unrelated) == {"ERROR: 53200"}
+
+
+def test_own_error_without_memory(outcomes):
+    assert outcomes(ACCEPT, "SELECT debit_once(fill({spare}), 'k', -1)") == {"ERROR: 53200", "ERROR: 22023"}
+
+
+def test_first_call_without_memory(outcomes):
+    assert outcomes("SELECT debit_once(fill({spare}), 'k', 1)") == {"ERROR: 53200"}
+
+
+@pytest.mark.parametrize("end", ["COMMIT", "PREPARE TRANSACTION 'p'"], ids=["late", "prepared"])
+def test_commit_without_memory(sh, outcomes, end):
+    # A commit is late if it comes a second after a record.
+    statements = "BEGIN", ACCEPT, "SELECT pg_sleep(1), fill_at_commit({spare})", end
+    assert outcomes(*statements, spares=(0, 2)) == {"| ERROR: 53200"}
+    assert sh.run("sql -c 'SELECT count(*) FROM accepted_message'") == "0"
+
+
+def test_unrelated_commit_without_memory(outcomes):
+    statements = ACCEPT, INVALID_CALL, "SELECT fill_at_commit({spare})", "SELECT 'committed'"
+    assert outcomes(*statements, spares=[8]) == {"ERROR: 22023 committed"}
+
+
+@pytest.mark.parametrize("effect", ["divide", "fail_twice", "fail_with_long_context"])
+def test_effect_without_memory(outcomes, effect):
+    for call in (
+        f"run_once('s', 'a:v1', 'k', '{{spare}}', '{effect}(jsonb)')",
+        f"run_sql_once('s', 'a:v1', 'k', '{{spare}}', 'SELECT {effect}($1)')",
+        f"consume_batch('s', ARRAY['m'], ARRAY['{{spare}}'::jsonb], '{effect}(jsonb)')",
+    ):
+        assert outcomes(f"SELECT FROM {call}") <= {"", "ERROR: 22012", "ERROR: 53200", "FATAL: 53200"}, call
