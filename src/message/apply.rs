@@ -7,13 +7,15 @@ use crate::message::decide::{decide_many, Decided, MessageDecision};
 use crate::message::failure::{is_servers_fault, may_be_internal, FailureSearch};
 use crate::once::count;
 use crate::once::unfinished::{self, ReservationKind};
+use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
 use crate::pg::errors::RaisedError;
-use crate::pg::memory::allocator;
-use crate::pg::{subtransaction, transaction};
+use crate::pg::memory::{self, allocator, Memory};
+use crate::pg::{arrays, subtransaction, transaction};
 use crate::record::RecordState;
 use crate::store::{Deadline, Store};
 use crate::value::{Json, Text};
 use core::cell::Cell;
+use pgrx::pg_sys::Oid;
 use std::collections::HashMap;
 
 /// The `on_error` argument of `consume_batch`: whether the messages that follow a failed one are still applied.
@@ -50,34 +52,13 @@ impl MessageOutcome<'_> {
     }
 }
 
-/// A prepared effect that takes one message and returns its response.
-pub type MessageEffect<'e, 'a> = Box<dyn Fn(Json<'a>) -> Json<'a> + 'e>;
-
-/// A prepared set-based effect, which takes many messages in one call.
-pub type SetEffect<'e, 'a> = Box<dyn Fn(&[Delivery<'a>]) + 'e>;
-
-/// A closure that prepares the effect function for a call. A batch runs as one or more ranges of messages, each in a
-/// subtransaction. The function is prepared again for each range, because its call state (`fn_extra`) must not be
-/// reused after an error. A message without content is passed to the function as JSON null.
-pub enum BatchEffect<'e, 'a> {
-    Each(Box<dyn Fn() -> Result<MessageEffect<'e, 'a>> + 'e>),
-    /// Prepares an effect that is called once with all messages of a range.
-    Set(Box<dyn Fn() -> Result<SetEffect<'e, 'a>> + 'e>),
-}
-
-/// A [`BatchEffect`] that has been prepared for one range of messages.
-enum PreparedBatchEffect<'e, 'a> {
-    Each(MessageEffect<'e, 'a>),
-    Set(SetEffect<'e, 'a>),
-}
-
-/// Runs the effect for the new messages of a batch, and returns one outcome per delivery. The closure `effect` resolves
-/// the effect function, and is called only if the batch has a new message to apply.
-pub fn apply<'e, 'a>(
+/// Runs the function `effect` for the new messages of a batch, and returns one outcome per delivery. The function is
+/// checked only if the batch has a new message to apply.
+pub fn apply<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
     deadline: Deadline,
-    effect: impl FnOnce() -> Result<BatchEffect<'e, 'a>>,
+    effect: Oid,
     on_error: OnError,
 ) -> Result<Vec<MessageOutcome<'a>>> {
     let (subscriber, deliveries) = (batch.subscriber, &batch.deliveries);
@@ -110,7 +91,7 @@ pub fn apply<'e, 'a>(
             store,
             subscriber,
             (indexes, new),
-            &effect()?,
+            effect,
             on_error,
             &mut outcomes,
         )?;
@@ -155,7 +136,7 @@ fn perform<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
     (indexes, new): (Vec<usize>, Vec<Delivery<'a>>),
-    effect: &BatchEffect<'_, 'a>,
+    effect: Oid,
     on_error: OnError,
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
@@ -163,7 +144,9 @@ fn perform<'a>(
     let mut retried = None;
     while let Some(range) = search.next() {
         let first = range.start;
-        match run_range(store, subscriber, &new[range.clone()], effect)? {
+        let messages = &new[range.clone()];
+        match memory::temporary(|scratch| run_range(store, scratch, subscriber, messages, effect))?
+        {
             RangeResult::Applied(responses) => {
                 let responses = responses
                     .into_iter()
@@ -247,25 +230,30 @@ enum RangeResult<'a> {
 
 /// Runs the effect on `messages` in one subtransaction. An error rolls all of them back and is returned as `Failed`,
 /// unless it is the server's fault, in which case it is raised again.
+///
+/// The effect's arguments, its state and its error are allocated in `scratch`, which the caller frees after each range.
+/// The abort of the subtransaction still uses that state, so it cannot be freed any earlier.
 fn run_range<'a>(
     store: &Store<'a>,
+    scratch: Memory<'_>,
     subscriber: Text<'a>,
     messages: &[Delivery<'a>],
-    effect: &BatchEffect<'_, 'a>,
+    effect: Oid,
 ) -> Result<RangeResult<'a>> {
     let offset = Cell::new(None);
     // Prepare the effect outside the subtransaction. If its function was dropped or the caller lacks EXECUTE privilege,
     // the whole call must fail, not one message.
-    let effect = match effect {
-        BatchEffect::Each(prepare) => PreparedBatchEffect::Each(prepare()?),
-        BatchEffect::Set(prepare) => PreparedBatchEffect::Set(prepare()?),
-    };
-    let perform = || match &effect {
-        PreparedBatchEffect::Set(perform) => {
-            perform(messages);
+    let (function, signature) = resolve(effect)?;
+    let effect = function.prepare(scratch);
+    let content = |delivery: &Delivery<'a>| delivery.message.unwrap_or(Json::null());
+    let perform = || match signature {
+        EffectSignature::Set => {
+            let ids = allocator::collect(messages.iter().map(Delivery::id));
+            let contents = arrays::jsons(scratch, messages.iter().map(content).map(Some));
+            effect.perform(arrays::texts(scratch, &ids), contents);
             vec![]
         }
-        PreparedBatchEffect::Each(perform) => {
+        EffectSignature::One => {
             let each = messages.iter().enumerate().map(|(n, delivery)| {
                 offset.set(Some(n));
                 let identity = Identity::Accepted {
@@ -277,7 +265,7 @@ fn run_range<'a>(
                     ReservationKind::Running,
                     transaction::subtransaction_id(),
                 );
-                let response = perform(delivery.message.unwrap_or(Json::null()));
+                let response = effect.run(store.memory(), content(delivery));
                 unfinished::close_running();
                 response
             });
@@ -297,6 +285,17 @@ fn run_range<'a>(
             })
         },
     )
+}
+
+/// Resolves `function` as a per-message or set-based effect.
+fn resolve(function: Oid) -> Result<(EffectFunction, EffectSignature)> {
+    let with = |signature| EffectFunction::of(function, signature).map(|found| (found, signature));
+    with(EffectSignature::One)
+        .or_else(|_| with(EffectSignature::Set))
+        .map_err(|unsuitable| match unsuitable {
+            UnsuitableEffect::Missing => Error::NoEffect,
+            UnsuitableEffect::WrongSignature => Error::UnsuitableBatchEffect,
+        })
 }
 
 fn failed_outcome<'a>(

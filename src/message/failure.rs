@@ -17,6 +17,10 @@ pub fn may_be_internal(sqlstate: &[u8]) -> bool {
     sqlstate == b"XX000"
 }
 
+/// The number of failed messages after which a set-based effect no longer receives the whole rest of the batch. Passing
+/// it after every failure takes quadratic time, but splitting it can separate messages that the effect checks together.
+const FAILURES_BEFORE_NARROWING: usize = 8;
+
 /// Chooses the range of a batch's messages to run in the next subtransaction. After an error, it narrows the range
 /// until the failing message is isolated.
 #[derive(Debug)]
@@ -25,6 +29,12 @@ pub struct FailureSearch {
     next: Range<usize>,
     /// The end (exclusive) of a failed range that is being bisected because the failing message is not yet known.
     suspected: Option<usize>,
+    failures: usize,
+    /// The index after the latest failed message.
+    resumed_at: usize,
+    /// The length of the longest range to run. Narrowing sets it to the distance between the last two failed messages,
+    /// and each success doubles it, so that finding a failure costs in proportion to the messages around it.
+    width: usize,
 }
 
 impl FailureSearch {
@@ -33,6 +43,9 @@ impl FailureSearch {
             count,
             next: 0..count,
             suspected: None,
+            failures: 0,
+            resumed_at: 0,
+            width: count,
         }
     }
 
@@ -42,6 +55,7 @@ impl FailureSearch {
 
     /// Records that the current range was applied, and advances past it.
     pub fn record_success(&mut self) {
+        self.width = self.count.min(2 * self.width);
         self.continue_from(self.next.end);
     }
 
@@ -52,7 +66,13 @@ impl FailureSearch {
         let Range { start, end } = self.next;
         if end - start == 1 || index == Some(start) {
             self.suspected = None;
-            self.continue_from(start + 1);
+            self.failures += 1;
+            // A per-message effect stops at the failing message, so a long range costs it nothing.
+            if index.is_none() && self.failures >= FAILURES_BEFORE_NARROWING {
+                self.width = start + 1 - self.resumed_at;
+            }
+            self.resumed_at = start + 1;
+            self.continue_from(self.resumed_at);
             return Some(start);
         }
         match index {
@@ -69,7 +89,7 @@ impl FailureSearch {
         self.suspected = self.suspected.filter(|&end| end > start);
         self.next = match self.suspected {
             Some(end) => start..start + (end - start).div_ceil(2),
-            None => start..self.count,
+            None => start..self.count.min(start + self.width),
         };
     }
 }
@@ -124,10 +144,10 @@ mod tests {
     #[test]
     fn failing_messages_are_isolated_and_the_rest_applied_in_order() {
         for is_identified in [true, false] {
-            for failing in 0_u32..1 << 7 {
-                let failing: Vec<usize> = (0..7).filter(|n| failing >> n & 1 == 1).collect();
-                let (applied, failed, _) = search(7, &failing, is_identified);
-                let good: Vec<usize> = (0..7).filter(|n| !failing.contains(n)).collect();
+            for failing in 0_u32..1 << 12 {
+                let failing: Vec<usize> = (0..12).filter(|n| failing >> n & 1 == 1).collect();
+                let (applied, failed, _) = search(12, &failing, is_identified);
+                let good: Vec<usize> = (0..12).filter(|n| !failing.contains(n)).collect();
                 assert_eq!((applied, failed), (good, failing));
             }
         }
@@ -142,6 +162,17 @@ mod tests {
         assert!(search(1000, &[500], false).2 <= 3 * 1000);
         let every_other: Vec<usize> = (0..1000).step_by(2).collect();
         assert!(search(1000, &every_other, true).2 <= 2 * 1000);
+    }
+
+    #[test]
+    fn many_failures_cost_in_proportion_to_the_batch() {
+        for count in [200, 2000] {
+            for (first, step) in [(0, 1), (0, 2), (3, 7), (0, 33), (count / 2, 1)] {
+                let failing: Vec<usize> = (first..count).step_by(step).collect();
+                let tried = search(count, &failing, false).2;
+                assert!(tried <= 20 * count, "{tried} for {count}, {first}, {step}");
+            }
+        }
     }
 
     #[test]

@@ -8,9 +8,9 @@ use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum};
 
 /// Runs `f` in a temporary memory context.
-pub fn temporary<T: 'static>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
-    // SAFETY: after an error the context is freed with its parent. `T: 'static` prevents the result from borrowing
-    // from it.
+pub fn temporary<T>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
+    // SAFETY: after an error the context is freed with its parent. The result cannot borrow from it, because `T` cannot
+    // name `'b`.
     unsafe {
         let context = pg_sys::AllocSetContextCreateInternal(
             pg_sys::CurrentMemoryContext,

@@ -49,7 +49,7 @@ fn run_once<'a>(
     };
     run(call, &arguments, |request| {
         let function = EffectFunction::of(effect, EffectSignature::One).map_err(unsuitable)?;
-        Ok(function.prepare(call.memory()).run(request))
+        Ok(function.prepare(call.memory()).run(call.memory(), request))
     })
 }
 
