@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds PostgreSQL with assertions from Debian's source package, for 'make test PG_CONFIG=...'. The assertions detect
-# misuse of server functions that would otherwise go unnoticed.
+# misuse of server functions that would otherwise go unnoticed. USE_VALGRIND lets Valgrind see into memory contexts.
 #
 #   scripts/assert_server.sh [--pg 18|17|15] [FOLDER]
 #
@@ -28,10 +28,10 @@ fi
 have apt-get || die "this needs Debian's apt-get"
 
 # shellcheck disable=SC2046
-setup_tools $(source_build_packages)
+setup_tools $(source_build_packages) $(have_header valgrind/memcheck.h || say valgrind)
 say "building PostgreSQL $MAJOR with assertions"
 SERVER_PATCH=$ROOT/tests/injection/server-$MAJOR.patch logged "assert-$MAJOR" \
-    server_from_source "$MAJOR" "$FOLDER" --enable-cassert --enable-debug CFLAGS='-O1 -g'
+    server_from_source "$MAJOR" "$FOLDER" --enable-cassert --enable-debug CFLAGS='-O1 -g' CPPFLAGS=-DUSE_VALGRIND
 chmod -R a+rX "$FOLDER"
 as_server_user test -x "$FOLDER/bin/postgres" ||
     say "user '$(as_server_user id -un)', which runs the test servers, cannot access $FOLDER: choose another directory"

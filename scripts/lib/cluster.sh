@@ -5,6 +5,7 @@
 #   cluster_start PG_CONFIG [SETTING=VALUE...]   sets and exports PGHOST, PGPORT, PGUSER
 #   cluster_stop                                 stops and removes the running cluster
 #   KEPT_CLUSTER=/tmp/name cluster_start ...     starts a cluster in that directory that outlives the script
+#   SERVER_PROGRAM=/path cluster_start ...       runs that program in place of postgres
 #   with_database COMMAND...                     runs COMMAND with PGDATABASE set to a new copy of TEMPLATE
 #   extension_template                           creates the template 'extension', with the extension in schema public
 #   cluster_ctl restart -m immediate -w          runs pg_ctl on the running cluster
@@ -54,7 +55,7 @@ cluster_start() {
     export PGHOST=$CLUSTER/socket PGPORT=5432 PGUSER=postgres PGDATABASE=postgres
     # tests/life restarts and crashes the server: it needs the cluster's directory and programs.
     export HARNESS_CLUSTER=$CLUSTER CLUSTER_BIN
-    cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" || {
+    cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" ${SERVER_PROGRAM:+-p "$SERVER_PROGRAM"} || {
         tail -n 30 "$CLUSTER/server.log" >&2
         die "the temporary server did not start"
     }
@@ -84,7 +85,7 @@ cluster_stop() {
 
 # Log messages that fail a test regardless of its result: crashes, failed assertions and resource leaks.
 LOG_ALARM='PANIC:|TRAP:|was terminated by signal|reference leak|resource was not closed|leaked'
-LOG_ALARM+='|not owned by resource owner|SPI_finish|transaction left non-empty SPI stack'
+LOG_ALARM+='|not owned by resource owner|SPI_finish|transaction left non-empty SPI stack|VALGRIND-ERROR'
 cluster_alarms() { grep -anE "$LOG_ALARM" "$CLUSTER/server.log"; }
 
 sql() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
