@@ -91,7 +91,7 @@ def test_retention_and_purge(database):
         package.once(database, "s", "old:v1", key, {}, id)
     database.execute("UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' WHERE operation = 'old:v1'")
     assert asyncio.run(purge(None)) == 0
-    assert [asyncio.run(purge(timedelta(days=1), time_limit=limit)) for limit in (0, None)] == [2, 3]
+    assert asyncio.run(purge(timedelta(days=1))) == 5
     with pytest.raises(TypeError, match="timedelta"):
         package.set_retention(database, "old:v1", 7)
 

@@ -1,12 +1,12 @@
 """Installs the SQL edition, sets contracts and purges, on synchronous connections."""
 
-import time
 from datetime import timedelta
 from typing import Any
 
 from .._database.drivers import driver, is_instance, is_postgresql_dialect
-from .._database.statements import DEFAULT_SCHEMA, Call, checked_retention, contract, install_script, purge_batch
+from .._database.statements import DEFAULT_SCHEMA, Call, checked_retention, contract, install_script
 from .._support.option_forms import checked
+from .purging import Purge
 
 
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
@@ -73,17 +73,16 @@ def purge(
 ) -> int:
     """Deletes records whose retention has ended, committing after each batch, and returns their number.
 
-    No batch starts after `time_limit`. Raises `InTransactionError` inside a transaction block.
+    No further batch starts after `time_limit`, even if none has found an expired record yet. The next purge resumes
+    there. Raises `InTransactionError` inside a transaction block.
     """
-    batch_size, schema = checked("batch_size", batch_size), checked("schema", schema)
-    limit = checked("time_limit", time_limit)
-    database, started, total = driver(connection).require_postgresql(), time.monotonic(), 0
-    while True:
+    run = Purge(schema, batch_size, time_limit)
+    database = driver(connection).require_postgresql()
+    while run.call:
         with database.transaction(commit=True):
-            count: int = database.call(purge_batch(schema, batch_size))[0]
-        total += count
-        if count < batch_size or (limit is not None and time.monotonic() - started >= limit):
-            return total
+            row = database.call(run.call)
+        run.advance(row)
+    return run.total
 
 
 def _print(connection: Any, statement: str) -> None:

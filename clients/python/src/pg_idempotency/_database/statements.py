@@ -17,6 +17,7 @@ from .._support.option_forms import checked, checked_setting
 
 DEFAULT_SCHEMA = "idempotency"
 OUTCOME = "state, replayed, response::text, http_status"
+PURGE_STEP = "idempotency_purge_step"
 
 # libpq's transaction statuses.
 IDLE, ACTIVE, IN_TRANSACTION, ABORTED = range(4)
@@ -181,6 +182,11 @@ def may_call(schema: str, function: str) -> Call:
     schema = schema.replace('"', '""')
     allowed = "pg_catalog.has_function_privilege(to_regproc::pg_catalog.oid, 'EXECUTE'::text)"
     return Call("pg_catalog", "to_regproc", allowed, (text(f'"{schema}".{function}'),))
+
+
+def purge_step(schema: str, size: int, purge_round: str | None) -> Call:
+    """Returns the number of purged records, and the round to continue, or NULL at its end. None begins a round."""
+    return Call(schema, PURGE_STEP, "purged, next_round::text", (integer(size), ("?::text::bigint", purge_round)))
 
 
 def purge_batch(schema: str, size: int) -> Call:

@@ -4,13 +4,13 @@ They accept psycopg 3's `AsyncConnection`, asyncpg's `Connection`, and SQLAlchem
 `AsyncSession`.
 """
 
-import time
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from typing import TypeVar
 
 from .._core.callbacks import check_result
 from .._core.guard.callback import guarded
+from .._core.purging import Purge
 from .._database.drivers import async_driver
 from .._database.statements import (
     DEFAULT_SCHEMA,
@@ -21,7 +21,6 @@ from .._database.statements import (
     checked_retention,
     contract,
     install_script,
-    purge_batch,
 )
 from .._support.option_forms import checked
 from ._attempt import attempt
@@ -122,12 +121,10 @@ async def purge(
     schema: str = DEFAULT_SCHEMA,
 ) -> int:
     """The asynchronous version of `pg_idempotency.purge`."""
-    batch_size, schema = checked("batch_size", batch_size), checked("schema", schema)
-    limit = checked("time_limit", time_limit)
-    database, started, total = async_driver(connection).require_postgresql(), time.monotonic(), 0
-    while True:
+    run = Purge(schema, batch_size, time_limit)
+    database = async_driver(connection).require_postgresql()
+    while run.call:
         async with database.transaction(commit=True):
-            count: int = (await database.call(purge_batch(schema, batch_size)))[0]
-        total += count
-        if count < batch_size or (limit is not None and time.monotonic() - started >= limit):
-            return total
+            row = await database.call(run.call)
+        run.advance(row)
+    return run.total
