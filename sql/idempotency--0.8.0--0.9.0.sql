@@ -26,6 +26,18 @@ SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.e
        set_config('citus.enable_ddl_propagation', 'off', true)
   FROM pg_extension WHERE extname = 'citus';
 
+DO $do$
+BEGIN
+    CREATE FUNCTION @extschema@.idempotency_is_loaded() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_purge_step_0_9';
+    DROP FUNCTION @extschema@.idempotency_is_loaded();
+EXCEPTION WHEN undefined_function THEN
+    RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
+        MESSAGE = 'this session has the library of an earlier version of "idempotency"',
+        HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -33,7 +45,8 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -73,7 +86,9 @@ BEGIN
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -121,6 +136,281 @@ SELECT set_config('idempotency_update.support',
  WHERE p.prosupport = to_regprocedure('@extschema@.idempotency_plan_call(internal)');
 
 -- Steps of the update from 0.8.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
+
+CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
+RETURNS record
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_purge_step_0_9';
+
+COMMENT ON FUNCTION @extschema@.idempotency_purge_step(int4, int8) IS
+    'Internal: purges one batch from one table, for a package that commits each batch. Pass NULL as round, and then '
+    'next_round until it is NULL';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_object(
+    OUT name text,
+    OUT privilege text,
+    OUT is_called bool,
+    OUT acl aclitem[]
+) RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH member AS (
+        SELECT d.classid, d.objid
+          FROM pg_depend AS d
+          JOIN pg_extension AS e ON e.oid = d.refobjid
+         WHERE d.refclassid = 'pg_extension'::regclass
+           AND d.deptype = 'e'
+           AND e.extname = 'idempotency'
+    )
+    -- The slices decompress a long list once. aclexplode() would do that again for each of its entries.
+    SELECT p.proname,
+           format('EXECUTE ON %s %s', CASE WHEN p.prokind = 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END,
+                  p.oid::regprocedure),
+           p.prorettype <> 'trigger'::regtype, NULLIF(p.proacl[:], '{}')
+      FROM member AS m
+      JOIN pg_proc AS p ON p.oid = m.objid
+     WHERE m.classid = 'pg_proc'::regclass
+    UNION ALL
+    SELECT c.relname, format('SELECT ON TABLE %s', c.oid::regclass), true, NULLIF(c.relacl[:], '{}')
+      FROM member AS m
+      JOIN pg_class AS c ON c.oid = m.objid
+     WHERE m.classid = 'pg_class'::regclass
+       AND c.relkind = 'v';
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
+    OUT access text,
+    OUT privilege text
+) RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT a.access, o.privilege
+      FROM (VALUES
+        (ARRAY['use'], ARRAY[
+            'debit_once', 'debit_request', 'consume_once',
+            'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position',
+            'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
+            'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
+            'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'fail_attempt', 'attempt_may_have_acted', 'needs_reconciliation',
+            'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
+            'idempotency_with_wait_timeout']),
+        (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
+        (ARRAY['use', 'read', 'support', 'operate'], ARRAY['find_attempt']),
+        (ARRAY['read', 'support', 'operate'], ARRAY[
+            'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
+            'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
+            -- The functions that the views above and explain_request() call as the current user.
+            'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
+            'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
+            'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
+            'idempotency_counters', 'idempotency_call_counts', 'idempotency_next_statement',
+            'idempotency_look', 'idempotency_read_distributed']),
+        (ARRAY['operate'], ARRAY[
+            'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
+            'purge_idempotency', 'purge_idempotency_batch', 'idempotency_purge_step', 'reset_purge_summaries',
+            'idempotency_attempt_events'])
+           ) AS l (levels, names)
+      JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
+     CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Above READ COMMITTED, the snapshot can still show a revoked grant. Locking its row raises 40001.
+    SELECT FROM @extschema@.idempotency_grant AS g
+     WHERE g.role = COALESCE(idempotency_sync_privileges.role, g.role) FOR KEY SHARE;
+    -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
+    -- where the dump is restored.
+    DELETE FROM @extschema@.idempotency_grant AS g
+     WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
+    WITH grantee AS MATERIALIZED (
+        SELECT r.oid::regrole::text AS name, array_agg(g.access) AS levels
+          FROM pg_roles AS r
+          LEFT JOIN @extschema@.idempotency_grant AS g ON g.role::oid = r.oid
+         -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
+         WHERE r.oid = COALESCE(idempotency_sync_privileges.role, g.role)::oid AND r.rolname <> CURRENT_USER
+         GROUP BY r.oid
+    ), object AS MATERIALIZED (
+        SELECT l.privilege, array_agg(l.access) AS levels FROM @extschema@.idempotency_privilege() AS l GROUP BY 1
+    )
+    -- Each command rewrites the object's whole access control list, so it names all the roles.
+    SELECT @extschema@.idempotency_execute(array_agg(p.command))
+      FROM (SELECT format(CASE WHEN o.levels && g.levels THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END,
+                          o.privilege, string_agg(g.name, ', ' ORDER BY g.name))
+              FROM object AS o, grantee AS g
+             GROUP BY o.privilege, o.levels && g.levels
+             ORDER BY o.privilege) AS p (command);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_sync_privileges(regrole) IS
+    'Internal: grants and revokes a role''s privileges according to idempotency_grant; NULL means all roles in it';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_installation_problems()
+RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH held AS MATERIALIZED (
+        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+    ), incomplete AS MATERIALIZED (
+        SELECT DISTINCT d.role, d.access
+          FROM (SELECT g.role::oid, l.access, l.privilege
+                  FROM @extschema@.idempotency_grant AS g
+                  JOIN @extschema@.idempotency_privilege() AS l ON l.access = g.access
+                -- Unlike an anti-join, EXCEPT never becomes a nested loop when the table has no statistics.
+                EXCEPT
+                SELECT h.grantee, l.access, l.privilege
+                  FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
+    )
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
+    SELECT 'idempotency_grant',
+           concat('the role lacks privileges that the grant gives',
+                  -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
+                  -- idempotency_sync_grants() would then remove this row, but leave the former owner without access.
+                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper)
+                                    AND r.oid NOT IN (SELECT h.grantee FROM held AS h))
+                       THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
+                            'idempotency_sync_grants()'
+                       END),
+           count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
+      FROM incomplete AS g
+      JOIN pg_roles AS r ON r.oid = g.role
+      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
+    HAVING count(*) > 0
+    UNION ALL
+    -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.
+    SELECT c.relname::text, 'pg_dump leaves its rows out', NULL,
+           -- The rows of a partitioned table are dumped with its partitions.
+           CASE WHEN c.relkind = 'r' THEN format(
+               'UPDATE pg_extension SET extconfig = array_append(extconfig, %L::regclass::oid), '
+               'extcondition = array_append(extcondition, '''') WHERE extname = ''idempotency'';', c.oid::regclass) END
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+     WHERE e.extname = 'idempotency'
+       AND c.relname = ANY (ARRAY[
+               'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
+               'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
+               'operation_contract'])
+       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')));
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
+RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- idempotency_object() explains the slice.
+    SELECT o.kind, o.name, o.owner, NULLIF(o.acl[:], '{}')
+      FROM pg_extension AS e
+      JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
+     CROSS JOIN LATERAL (
+           SELECT 'ROUTINE', p.oid::regprocedure::text, p.proowner, COALESCE(p.proacl, acldefault('f', p.proowner))
+             FROM pg_proc AS p
+            WHERE d.classid = 'pg_proc'::regclass AND p.oid = d.objid
+            UNION ALL
+           SELECT CASE c.relkind WHEN 'v' THEN 'VIEW' ELSE 'TABLE' END, c.oid::regclass::text, c.relowner, c.relacl
+             FROM pg_class AS c
+            WHERE d.classid = 'pg_class'::regclass AND c.oid = d.objid
+              AND c.relkind = ANY (ARRAY['r', 'p', 'v']::"char"[])
+           ) AS o (kind, name, owner, acl)
+     WHERE e.extname = 'idempotency';
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_set_owner(new_owner regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+SET citus.enable_ddl_propagation = off
+BEGIN ATOMIC
+    SELECT @extschema@.idempotency_raise('42501'::text,
+               'must be superuser to set the owner of the tables of extension "idempotency"'::text,
+               'The owner needs the grant option on the extension''s functions, which only a superuser can give.'::text,
+               NULL::text)
+      FROM pg_roles AS r
+     WHERE r.rolname = CURRENT_USER AND NOT r.rolsuper;
+    SELECT @extschema@.idempotency_raise('22023'::text, 'new_owner must be an existing role'::text,
+               'Name the role that created the extension in the original database.'::text,
+               'idempotency_invalid_argument'::text)
+     WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = new_owner::oid);
+    SELECT @extschema@.idempotency_raise('55000'::text, 'cannot set the owner of distributed tables'::text,
+               'Set the owner before calling distribute_idempotency().'::text, 'idempotency_wrong_state'::text)
+     WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Only a superuser's tables are transferred. An ordinary role's triggers would start to run as the new owner.
+    SELECT CASE WHEN r.rolsuper
+                THEN @extschema@.idempotency_execute(ARRAY[format('ALTER TABLE %s OWNER TO %s', m.name, new_owner)])
+                ELSE @extschema@.idempotency_raise('55000'::text,
+                         format('the tables of extension "idempotency" belong to role %s', r.oid::regrole),
+                         'To replace an owner that is not a superuser, run REASSIGN OWNED first.'::text,
+                         'idempotency_wrong_state'::text) END
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_roles AS r ON r.oid = m.owner
+     WHERE m.kind = 'TABLE' AND m.owner <> new_owner::oid;
+    -- A privilege is revoked through its grantor's grant option, so a grantor that has lost it briefly gets it back.
+    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('GRANT ALL ON %s %s TO %s WITH GRANT OPTION',
+               replace(m.kind, 'VIEW', 'TABLE'), m.name, a.grantor::regrole)))
+      FROM @extschema@.idempotency_member() AS m
+     CROSS JOIN LATERAL aclexplode(m.acl) AS a
+     WHERE m.kind <> 'TABLE' AND a.grantor <> m.owner;
+    -- pg_dump writes the difference between an object's privileges and those that it had when it joined the extension.
+    -- That difference must contain the stored grants, but not the owner's grant option, which the owner could not
+    -- restore. So each function and view joins the extension again, with only the privileges of a new installation.
+    SELECT @extschema@.idempotency_execute(array_agg(r.command))
+      FROM (SELECT format('REVOKE ALL ON %s %s FROM %s CASCADE', replace(m.kind, 'VIEW', 'TABLE'), m.name,
+                          string_agg(CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END, ', '))
+              FROM @extschema@.idempotency_member() AS m
+             CROSS JOIN LATERAL aclexplode(m.acl) AS a
+             WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner
+             GROUP BY m.kind, m.name) AS r (command);
+    -- CASCADE does not extend from a view to its columns, so a column privilege is revoked through a grant option on
+    -- that column.
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT ALL (%1$I) ON %2$s TO %3$s WITH GRANT OPTION; REVOKE ALL (%1$I) ON %2$s FROM %3$s, %4$s CASCADE',
+               c.attname, m.name, a.grantor::regrole,
+               CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
+      FROM @extschema@.idempotency_member() AS m
+      JOIN pg_attribute AS c ON c.attrelid::regclass::text = m.name
+     CROSS JOIN LATERAL aclexplode(c.attacl) AS a
+     WHERE m.kind = 'VIEW';
+    -- CASCADE has no effect while the grantor is a superuser or inherits the grant option. A privilege that remained
+    -- would survive revoke_idempotency(), and later dumps would omit it.
+    SELECT @extschema@.idempotency_raise('55000'::text,
+               format('cannot revoke a privilege that role %s granted on %s', p.grantor::regrole, p.object),
+               'That role is a superuser or inherits the grant option. Run ALTER ROLE ... NOSUPERUSER, or revoke the '
+               'membership by which it has the grant option.'::text,
+               'idempotency_wrong_state'::text)
+      FROM @extschema@.idempotency_member() AS m
+     CROSS JOIN LATERAL (
+           SELECT a.grantor, format('%s %s', lower(m.kind), m.name)
+             FROM aclexplode(m.acl) AS a
+            WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner
+            UNION ALL
+           SELECT a.grantor, format('column %I of view %s', c.attname, m.name)
+             FROM pg_attribute AS c, aclexplode(c.attacl) AS a
+            WHERE m.kind = 'VIEW' AND c.attrelid::regclass::text = m.name
+           ) AS p (grantor, object);
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'GRANT %s TO %s WITH GRANT OPTION', o.privilege, new_owner)))
+      FROM @extschema@.idempotency_object() AS o
+     WHERE o.is_called;
+    SELECT @extschema@.idempotency_execute(array_agg(format(
+               'ALTER EXTENSION idempotency DROP %1$s %2$s; ALTER EXTENSION idempotency ADD %1$s %2$s',
+               m.kind, m.name)))
+      FROM @extschema@.idempotency_member() AS m
+     WHERE m.kind <> 'TABLE';
+    SELECT @extschema@.idempotency_grant_usage(new_owner);
+    SELECT @extschema@.idempotency_sync_owner();
+END;
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

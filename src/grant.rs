@@ -37,7 +37,7 @@ impl Access {
 }
 
 /// The scopes to which a grant applies.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scopes {
     Every,
     One(Box<[u8]>),
@@ -46,7 +46,7 @@ pub enum Scopes {
 }
 
 /// A grant that applies to the caller, directly or through role membership.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub access: Access,
     pub scopes: Scopes,

@@ -64,15 +64,16 @@ BEGIN ATOMIC
            AND d.deptype = 'e'
            AND e.extname = 'idempotency'
     )
+    -- The slices decompress a long list once. aclexplode() would do that again for each of its entries.
     SELECT p.proname,
            format('EXECUTE ON %s %s', CASE WHEN p.prokind = 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END,
                   p.oid::regprocedure),
-           p.prorettype <> 'trigger'::regtype, p.proacl
+           p.prorettype <> 'trigger'::regtype, NULLIF(p.proacl[:], '{}')
       FROM member AS m
       JOIN pg_proc AS p ON p.oid = m.objid
      WHERE m.classid = 'pg_proc'::regclass
     UNION ALL
-    SELECT c.relname, format('SELECT ON TABLE %s', c.oid::regclass), true, c.relacl
+    SELECT c.relname, format('SELECT ON TABLE %s', c.oid::regclass), true, NULLIF(c.relacl[:], '{}')
       FROM member AS m
       JOIN pg_class AS c ON c.oid = m.objid
      WHERE m.classid = 'pg_class'::regclass
@@ -114,7 +115,8 @@ BEGIN ATOMIC
         (ARRAY['operate'], ARRAY[
             'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
             'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
-            'purge_idempotency', 'purge_idempotency_batch', 'reset_purge_summaries', 'idempotency_attempt_events'])
+            'purge_idempotency', 'purge_idempotency_batch', 'idempotency_purge_step', 'reset_purge_summaries',
+            'idempotency_attempt_events'])
            ) AS l (levels, names)
       JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);
@@ -130,27 +132,32 @@ BEGIN ATOMIC
     SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
         '@extschema@.idempotency_grant'::regclass)]);
     -- Above READ COMMITTED, the snapshot can still show a revoked grant. Locking its row raises 40001.
-    SELECT FROM @extschema@.idempotency_grant AS g WHERE g.role = idempotency_sync_privileges.role FOR KEY SHARE;
+    SELECT FROM @extschema@.idempotency_grant AS g
+     WHERE g.role = COALESCE(idempotency_sync_privileges.role, g.role) FOR KEY SHARE;
     -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
     -- where the dump is restored.
     DELETE FROM @extschema@.idempotency_grant AS g
      WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
-    -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
+    WITH grantee AS MATERIALIZED (
+        SELECT r.oid::regrole::text AS name, array_agg(g.access) AS levels
+          FROM pg_roles AS r
+          LEFT JOIN @extschema@.idempotency_grant AS g ON g.role::oid = r.oid
+         -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
+         WHERE r.oid = COALESCE(idempotency_sync_privileges.role, g.role)::oid AND r.rolname <> CURRENT_USER
+         GROUP BY r.oid
+    ), object AS MATERIALIZED (
+        SELECT l.privilege, array_agg(l.access) AS levels FROM @extschema@.idempotency_privilege() AS l GROUP BY 1
+    )
+    -- Each command rewrites the object's whole access control list, so it names all the roles.
     SELECT @extschema@.idempotency_execute(array_agg(p.command))
-      FROM (SELECT format(CASE WHEN bool_or(g.role IS NOT NULL) THEN 'GRANT %s TO %s'
-                               ELSE 'REVOKE %s FROM %s' END, l.privilege, r.oid::regrole)
-              FROM pg_roles AS r
-             CROSS JOIN @extschema@.idempotency_privilege() AS l
-              LEFT JOIN @extschema@.idempotency_grant AS g
-                ON g.access = l.access
-               AND g.role = idempotency_sync_privileges.role
-             WHERE r.oid = idempotency_sync_privileges.role::oid
-               AND r.rolname <> CURRENT_USER
-             GROUP BY l.privilege, r.oid
-             ORDER BY l.privilege) AS p (command);
+      FROM (SELECT format(CASE WHEN o.levels && g.levels THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END,
+                          o.privilege, string_agg(g.name, ', ' ORDER BY g.name))
+              FROM object AS o, grantee AS g
+             GROUP BY o.privilege, o.levels && g.levels
+             ORDER BY o.privilege) AS p (command);
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_privileges(regrole) IS
-    'Internal: grants and revokes a role''s privileges according to idempotency_grant';
+    'Internal: grants and revokes a role''s privileges according to idempotency_grant; NULL means all roles in it';
 
 -- This function affects only the local Citus node. Propagated grants would use the owner's connections, and deadlock
 -- with a superuser's update of the same functions in the same transaction.

@@ -9,7 +9,8 @@ RETURNS SETOF record
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    SELECT o.kind, o.name, o.owner, o.acl
+    -- idempotency_object() explains the slice.
+    SELECT o.kind, o.name, o.owner, NULLIF(o.acl[:], '{}')
       FROM pg_extension AS e
       JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
      CROSS JOIN LATERAL (
@@ -69,12 +70,13 @@ BEGIN ATOMIC
     -- pg_dump writes the difference between an object's privileges and those that it had when it joined the extension.
     -- That difference must contain the stored grants, but not the owner's grant option, which the owner could not
     -- restore. So each function and view joins the extension again, with only the privileges of a new installation.
-    SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('REVOKE ALL ON %s %s FROM %s CASCADE',
-               replace(m.kind, 'VIEW', 'TABLE'), m.name,
-               CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
-      FROM @extschema@.idempotency_member() AS m
-     CROSS JOIN LATERAL aclexplode(m.acl) AS a
-     WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner;
+    SELECT @extschema@.idempotency_execute(array_agg(r.command))
+      FROM (SELECT format('REVOKE ALL ON %s %s FROM %s CASCADE', replace(m.kind, 'VIEW', 'TABLE'), m.name,
+                          string_agg(CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END, ', '))
+              FROM @extschema@.idempotency_member() AS m
+             CROSS JOIN LATERAL aclexplode(m.acl) AS a
+             WHERE m.kind <> 'TABLE' AND a.grantee <> m.owner
+             GROUP BY m.kind, m.name) AS r (command);
     -- CASCADE does not extend from a view to its columns, so a column privilege is revoked through a grant option on
     -- that column.
     SELECT @extschema@.idempotency_execute(array_agg(format(

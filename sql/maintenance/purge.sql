@@ -196,6 +196,14 @@ COMMENT ON FUNCTION @extschema@.purge_idempotency_batch(int4) IS
     'Purges up to max_rows expired records in the current transaction and returns their number, 0 if there is none. '
     'Errors: 22023 invalid argument, 42501 not granted';
 
+CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
+RETURNS record
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_purge_step_0_9';
+COMMENT ON FUNCTION @extschema@.idempotency_purge_step(int4, int8) IS
+    'Internal: purges one batch from one table, for a package that commits each batch. Pass NULL as round, and then '
+    'next_round until it is NULL';
+
 CREATE PROCEDURE @extschema@.purge_idempotency(
     batch_size int4 DEFAULT 1000,
     max_rows int8 DEFAULT NULL,

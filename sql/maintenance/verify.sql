@@ -127,25 +127,32 @@ RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
+    WITH held AS MATERIALIZED (
+        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+    ), incomplete AS MATERIALIZED (
+        SELECT DISTINCT d.role, d.access
+          FROM (SELECT g.role::oid, l.access, l.privilege
+                  FROM @extschema@.idempotency_grant AS g
+                  JOIN @extschema@.idempotency_privilege() AS l ON l.access = g.access
+                -- Unlike an anti-join, EXCEPT never becomes a nested loop when the table has no statistics.
+                EXCEPT
+                SELECT h.grantee, l.access, l.privilege
+                  FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
+    )
     -- Privileges can be missing after a restore without privileges, and after an update of the extension.
     SELECT 'idempotency_grant',
            concat('the role lacks privileges that the grant gives',
                   -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
                   -- idempotency_sync_grants() would then remove this row, but leave the former owner without access.
-                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper) AND NOT EXISTS (
-                           SELECT FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
-                            WHERE a.grantee = r.oid))
+                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper)
+                                    AND r.oid NOT IN (SELECT h.grantee FROM held AS h))
                        THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
                             'idempotency_sync_grants()'
                        END),
            count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
-      FROM @extschema@.idempotency_grant AS g
-      JOIN pg_roles AS r ON r.oid = g.role::oid
+      FROM incomplete AS g
+      JOIN pg_roles AS r ON r.oid = g.role
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
-     WHERE EXISTS (SELECT FROM @extschema@.idempotency_privilege() AS l
-                     JOIN @extschema@.idempotency_object() AS o ON o.privilege = l.privilege
-                    WHERE l.access = g.access
-                      AND NOT EXISTS (SELECT FROM aclexplode(o.acl) AS a WHERE a.grantee = r.oid))
     HAVING count(*) > 0
     UNION ALL
     -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.

@@ -14,6 +14,7 @@ use pgrx::pg_sys::Datum;
 sql_functions! {
     idempotency_purge_0_1(Int, Bigint, Interval) = purge_idempotency;
     idempotency_purge_batch_0_1(Int) = purge_idempotency_batch;
+    idempotency_purge_step_0_9(Int, Bigint) = idempotency_purge_step;
     idempotency_reset_purge_summaries_0_3() = reset_purge_summaries;
     idempotency_offer_processor_0_1() = idempotency_offer_processor;
     idempotency_forget_scope_0_1(Text) = forget_scope;
@@ -90,6 +91,25 @@ fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Re
         left = left.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
     }
     Ok(call.value(Value::Bigint(i64::from(max_rows - left))))
+}
+
+/// Purges one batch of `round`, or of a new round if that is NULL. Returns the number of records purged, and the round
+/// to pass to the next step, or NULL if it has ended.
+fn idempotency_purge_step(
+    call: &FunctionCall<'_>,
+    max_rows: Option<i32>,
+    round: Option<i64>,
+) -> Result<Datum> {
+    let max_rows = require_rows("max_rows", max_rows)?;
+    let round = match round {
+        Some(round) => round,
+        None => open_to_operate(call, None)?.begin_purge()?,
+    };
+    let row = match open_to_operate(call, None)?.purge(max_rows, round)? {
+        Some(purged) => [Value::Bigint(purged), Value::Bigint(round)],
+        None => [Value::Bigint(0), Value::Null],
+    };
+    Ok(call.row(&row))
 }
 
 fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {

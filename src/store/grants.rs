@@ -25,8 +25,17 @@ pub struct CallerGrants {
     pub grants: Vec<Grant>,
 }
 
+/// The contents of `idempotency_grant`.
+struct AllGrants {
+    installation: u64,
+    /// Each grant with its role. A grant with several scopes has one element for each.
+    grants: Vec<(pg_sys::Oid, Grant)>,
+}
+
 thread_local! {
     static CACHED: RefCell<Option<Rc<CallerGrants>>> = const { RefCell::new(None) };
+    /// Cached separately, so that a session that switches between roles does not read the table again.
+    static ALL_GRANTS: RefCell<Option<Rc<AllGrants>>> = const { RefCell::new(None) };
 }
 
 impl CallerGrants {
@@ -51,7 +60,10 @@ impl CallerGrants {
         let grants = if free {
             Vec::new()
         } else {
-            read(installation, memory, table, user)?
+            let all = all_grants(installation, memory, table)?;
+            let by_role = all.grants.chunk_by(|(a, _), (b, _)| a == b);
+            let held = by_role.filter(|grants| roles::has_privileges_of(user, grants[0].0));
+            allocator::collect(held.flatten().map(|(_, grant)| grant.clone()))
         };
         let permit = Rc::new(CallerGrants {
             user,
@@ -65,14 +77,16 @@ impl CallerGrants {
     }
 }
 
-/// Reads the grants that apply to `user` from `idempotency_grant`. A grant with several scopes yields one element for
-/// each.
-fn read(
+/// Returns the grants of all roles. Any change to their table starts a new epoch, in which it is read again.
+fn all_grants(
     installation: &Installation,
     memory: Memory<'_>,
     table: TableRef,
-    user: pg_sys::Oid,
-) -> Result<Vec<Grant>> {
+) -> Result<Rc<AllGrants>> {
+    let cached = ALL_GRANTS.with_borrow(Option::clone);
+    if let Some(all) = cached.filter(|all| all.installation == installation.epoch()) {
+        return Ok(all);
+    }
     let plan = |connection: &_| plans::of(connection, installation, Action::Grants, RunAs::Owner);
     let run = StatementRun {
         arguments: &[],
@@ -97,7 +111,12 @@ fn read(
         };
         let access = Access::named(access.bytes())?;
         let role = pg_sys::Oid::from(u32::try_from(role).ok()?);
-        roles::has_privileges_of(user, role).then_some(Grant { access, scopes })
+        Some((role, Grant { access, scopes }))
     });
-    Ok(allocator::collect(grants))
+    let all = Rc::new(AllGrants {
+        installation: installation.epoch(),
+        grants: allocator::collect(grants),
+    });
+    ALL_GRANTS.replace(Some(Rc::clone(&all)));
+    Ok(all)
 }

@@ -38,7 +38,7 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0; do
     create_release
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),

@@ -166,6 +166,7 @@ OTHERS = [
         "purge_idempotency_batch(10)",
         f"{NO_HISTORY} SELECT alter_operation('o:v1', retention => '1 microsecond');",
     ),
+    Call("idempotency_purge_step", "idempotency_purge_step(10, NULL)", DONE, most=200),
     Call("reset_request", f"reset_request({KEY})", DONE),
     Call("forget_request", f"forget_request({KEY})", DONE),
     Call("forget_scope", "forget_scope('s')", DONE),

@@ -11,6 +11,9 @@
 -- A role that default privileges name therefore has no access beyond its levels. Since the marker may be the recreated
 -- function, such a role must also hold the level's witness, idempotency_attempt_for_LEVEL(), which no other level
 -- includes. Privileges that give no access for either reason are called "stray".
+--
+-- An access control list with many roles is stored compressed, and aclexplode() decompresses it again for each entry.
+-- NULLIF(acl[:], '{}') passes it a decompressed copy instead, or NULL for an empty slice, which it would reject.
 
 CREATE FUNCTION @extschema@.idempotency_access_use() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_read() RETURNS bool LANGUAGE sql RETURN true;
@@ -37,7 +40,7 @@ RETURN @extschema@.idempotency_is_wholesale(grantee)
                 WHERE s.oid = @extschema@.idempotency_sentinel() AND d.defaclobjtype = kind
                   AND d.defaclnamespace IN (0, s.pronamespace) AND pg_has_role(d.defaclrole, s.proowner, 'MEMBER')
                   AND a.grantee = $1 AND a.grantee NOT IN (d.defaclrole, s.proowner))
-       AND NOT EXISTS (SELECT FROM unnest(levels) AS level, pg_proc AS p, aclexplode(p.proacl) AS a
+       AND NOT EXISTS (SELECT FROM unnest(levels) AS level, pg_proc AS p, aclexplode(NULLIF(p.proacl[:], '{}')) AS a
                         WHERE p.oid = ANY (ARRAY[to_regproc('idempotency_access_' || level),
                                                  to_regproc('idempotency_attempt_for_' || level)])
                           AND a.grantee = $1
@@ -53,7 +56,7 @@ CREATE VIEW @extschema@.idempotency_grant AS
                    ('support', '@extschema@.idempotency_access_support'::regproc),
                    ('operate', '@extschema@.idempotency_access_operate'::regproc)) AS m (access, marker)
       JOIN pg_proc AS p ON p.oid = m.marker
-     CROSS JOIN LATERAL aclexplode(p.proacl) AS a
+     CROSS JOIN LATERAL aclexplode(NULLIF(p.proacl[:], '{}')) AS a
      WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_stray(a.grantee, ARRAY[m.access], 'f')
        AND has_function_privilege(a.grantee, m.marker, 'EXECUTE');
 
@@ -64,7 +67,7 @@ RETURN EXISTS (
     SELECT FROM pg_proc AS p
      WHERE p.oid = routine
        AND (pg_has_role(role, p.proowner, 'MEMBER')
-            OR EXISTS (SELECT FROM aclexplode(p.proacl) AS a
+            OR EXISTS (SELECT FROM aclexplode(NULLIF(p.proacl[:], '{}')) AS a
                         WHERE pg_has_role(role, a.grantee, 'USAGE')
                           AND NOT @extschema@.idempotency_is_stray(a.grantee, levels, 'f'))));
 
@@ -127,7 +130,8 @@ BEGIN
         END IF;
     END IF;
     -- If no privilege is stray, the server's check is sufficient, even for a role that was renamed.
-    IF NOT EXISTS (SELECT FROM pg_proc AS p, aclexplode(COALESCE(p.proacl, acldefault('f', p.proowner))) AS a
+    IF NOT EXISTS (SELECT FROM pg_proc AS p,
+                          aclexplode(NULLIF(COALESCE(p.proacl[:], acldefault('f', p.proowner)), '{}')) AS a
                     WHERE p.oid = routine AND idempotency_is_stray(a.grantee, levels, 'f')) THEN
         RETURN true;
     END IF;

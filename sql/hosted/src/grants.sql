@@ -77,7 +77,12 @@ $$;
 CREATE FUNCTION @extschema@.idempotency_stray_privileges(OUT grantee oid, OUT target text, OUT privilege text)
 RETURNS SETOF record
 LANGUAGE sql STABLE SET jit = off AS $$
-    WITH held AS MATERIALIZED (
+    WITH suspect AS MATERIALIZED (
+        -- Only these grantees can have stray privileges, so the others are spared the slow check below.
+        SELECT 0::oid
+         UNION SELECT a.grantee FROM pg_default_acl AS d, aclexplode(d.defaclacl) AS a
+         UNION SELECT a.grantee FROM pg_proc AS p, aclexplode(p.proacl) AS a WHERE p.oid = idempotency_sentinel()
+    ), held AS MATERIALIZED (
         SELECT a.grantee, o.target, a.privilege_type,
                CASE WHEN a.privilege_type IN ('EXECUTE', 'SELECT') THEN l.levels END AS levels,
                CASE WHEN starts_with(o.object, 'VIEW ') THEN 'r' ELSE 'f' END::"char" AS kind
@@ -86,6 +91,7 @@ LANGUAGE sql STABLE SET jit = off AS $$
                        FROM idempotency_privilege() AS p GROUP BY p.object) AS l USING (object)
          CROSS JOIN aclexplode(o.acl) AS a
          WHERE NOT starts_with(o.object, 'TABLE ') AND a.grantee <> o.owner
+           AND a.grantee = ANY (ARRAY(TABLE suspect))
     )
     SELECT h.grantee, unnest(array_agg(h.target)), unnest(array_agg(h.privilege_type))
       FROM held AS h GROUP BY h.grantee, h.levels, h.kind
@@ -123,12 +129,15 @@ END $$;
 -- because it may have been revoked since.
 CREATE FUNCTION @extschema@.idempotency_complete_grants(skipped text[]) RETURNS void
 LANGUAGE sql SET jit = off AS $$
-    SELECT idempotency_execute(array_agg(format('GRANT %s TO %s', p.privilege, g.role)))
-      FROM idempotency_grant AS g JOIN idempotency_privilege() AS p USING (access)
-     WHERE p.access || ' ' || p.object <> ALL (skipped)
-       AND (g.role::oid, p.object) NOT IN (
-           SELECT a.grantee, o.object FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a
-            WHERE a.grantor = o.owner AND a.privilege_type IN ('EXECUTE', 'SELECT'))
+    -- Each command rewrites the object's whole access control list, so it names all the roles.
+    SELECT idempotency_execute(ARRAY(
+        SELECT format('GRANT %s TO %s', p.privilege, string_agg(DISTINCT g.role::text, ', '))
+          FROM idempotency_grant AS g JOIN idempotency_privilege() AS p USING (access)
+         WHERE p.access || ' ' || p.object <> ALL (skipped)
+           AND (g.role::oid, p.object) NOT IN (
+               SELECT a.grantee, o.object FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a
+                WHERE a.grantor = o.owner AND a.privilege_type IN ('EXECUTE', 'SELECT'))
+         GROUP BY p.privilege))
 $$;
 
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void

@@ -109,6 +109,7 @@ DECLARE
     until bigint;
     busy pg_catalog.text;
 BEGIN
+    PERFORM idempotency_check_rows('max_rows', max_rows);
     purged := 0;
     next_round := COALESCE(round, idempotency_begin_round());
     SELECT * INTO p FROM idempotency_purge_state AS s
@@ -166,7 +167,6 @@ DECLARE
     total integer := 0;
     round bigint;
 BEGIN
-    PERFORM idempotency_check_rows('max_rows', max_rows);
     LOOP
         SELECT total + s.purged, s.next_round INTO total, round
           FROM idempotency_purge_step(max_rows - total, round) AS s;

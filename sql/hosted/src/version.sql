@@ -20,7 +20,9 @@ CREATE FUNCTION @extschema@.idempotency_sql_acls(OUT object text, OUT target tex
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
     SELECT o, format('%s %I.%s', replace(n.kind, 'VIEW', 'TABLE'), current_schema(), n.name),
-           COALESCE(p.proowner, c.relowner), COALESCE(p.proacl, acldefault('f', p.proowner), c.relacl)
+           COALESCE(p.proowner, c.relowner),
+           -- access.sql explains the slice.
+           NULLIF((COALESCE(p.proacl, acldefault('f', p.proowner), c.relacl))[:], '{}')
       FROM unnest(idempotency_sql_objects()) AS o
      CROSS JOIN LATERAL (SELECT split_part(o, ' ', 1), substr(o, strpos(o, ' ') + 1)) AS n (kind, name)
       LEFT JOIN LATERAL (SELECT * FROM pg_proc AS p

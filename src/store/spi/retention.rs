@@ -77,7 +77,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Runs a maintenance statement as the table owner, and returns its only row.
+    /// Runs a maintenance statement as the table owner, and returns its first row.
     fn maintain(
         &self,
         action: Action,

@@ -24,17 +24,25 @@ pub const FORGET_REQUESTS: Constant = (
 
 /// Gives each role that has a grant the privileges of its access level. Also grants USAGE on the schema, if the role
 /// lacks it and the current user may grant it.
+///
+/// Since 0.9.0, `idempotency_sync_privileges(NULL)` serves all roles at once. Earlier versions need a call for each.
 pub const SYNC_GRANTS: Constant = (
     "SELECT pg_catalog.count(*)
-       FROM (SELECT DISTINCT role, tableoid FROM {schema}.idempotency_grant) AS g
-       JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) g.tableoid
-       LEFT JOIN pg_catalog.pg_roles AS r ON r.oid OPERATOR(pg_catalog.=) g.role
+       FROM (SELECT DISTINCT CASE WHEN e.extversion OPERATOR(pg_catalog.~) '^0[.][0-8][.]' THEN g.role END
+               FROM {schema}.idempotency_grant AS g, pg_catalog.pg_extension AS e
+              WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency') AS g (role)
       CROSS JOIN LATERAL {schema}.idempotency_sync_privileges(g.role)
-      CROSS JOIN LATERAL {schema}.idempotency_execute(
-            CASE WHEN NOT pg_catalog.has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
-                  AND pg_catalog.has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
-                 THEN ARRAY[pg_catalog.format('GRANT USAGE ON SCHEMA %s TO %s',
-                            c.relnamespace::pg_catalog.regnamespace, g.role)] END)",
+      UNION ALL
+     SELECT pg_catalog.count(*)
+       FROM (SELECT pg_catalog.format('GRANT USAGE ON SCHEMA %s TO %s', c.relnamespace::pg_catalog.regnamespace,
+                                      pg_catalog.string_agg(DISTINCT g.role::pg_catalog.text, ', '))
+               FROM {schema}.idempotency_grant AS g
+               JOIN pg_catalog.pg_class AS c ON c.oid OPERATOR(pg_catalog.=) g.tableoid
+               JOIN pg_catalog.pg_roles AS r ON r.oid OPERATOR(pg_catalog.=) g.role
+              WHERE NOT pg_catalog.has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
+                AND pg_catalog.has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
+              GROUP BY c.relnamespace) AS u (command)
+      CROSS JOIN LATERAL {schema}.idempotency_execute(ARRAY[u.command])",
     &[],
 );
 

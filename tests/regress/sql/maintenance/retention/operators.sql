@@ -51,6 +51,7 @@ SELECT a.code, a.message FROM t.attempt($$SELECT debit_once(1, 'new', 1)$$) AS a
 SET ROLE idempotency_test_clerk;
 SET search_path = "the bank";
 SELECT a.code, a.reason FROM t.attempt($$SELECT purge_idempotency_batch(1)$$) AS a;
+SELECT a.code, a.reason FROM unnest('{NULL, 1000}'::int[]) AS round, t.attempt(format('SELECT idempotency_purge_step(1, %L)', round)) AS a;
 CALL purge_idempotency();
 SELECT a.code, a.reason FROM t.attempt($$SELECT forget_scope('2')$$) AS a;
 SELECT a.code, a.reason FROM t.attempt($$SELECT forget_request('2', 'debit:v1', '1')$$) AS a;
