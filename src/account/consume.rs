@@ -16,6 +16,14 @@ sql_functions! {
 }
 
 /// Credits the account once per subscriber and message ID. Returns the new balance, or NULL for a redelivery.
+///
+/// 1. Reserve the message ID by inserting its record, unless it has one.
+/// 2. If another transaction was first, wait for it, and read its record with a new snapshot. A call that finds a
+///    record is a redelivery, and changes nothing.
+/// 3. Run the effect, which updates the balance. The record stores no response, so it is never written again.
+///
+/// Fails like `debit_once`, but with 22003 if the balance would overflow, in place of P0001. An ID that was used with
+/// another account, amount or message raises 22023.
 fn consume_once<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,

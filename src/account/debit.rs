@@ -23,6 +23,17 @@ sql_functions! {
     idempotency_debit_request_0_1(Bigint, Text, Bigint) = debit_request;
 }
 
+/// Subtracts `amount` from the account's balance, once per account and key, and returns `{"balance": n}`.
+///
+/// 1. Reserve the key by inserting its record, unless it has one. The primary key lets only one transaction succeed.
+/// 2. If another transaction was first, wait for it, and read its record with a new snapshot. A call that finds a
+///    record returns the stored response, and changes nothing.
+/// 3. Run the effect, which updates the balance.
+/// 4. Store the response. Step 1 has stored a predicted response, which usually saves this write.
+///
+/// Fails with 22023 for an invalid argument, or a key that was used with another amount, was abandoned or has only a
+/// tombstone. Fails with 23503 for a missing account, P0001 for an insufficient balance, 42501 without a grant, 55P03 if
+/// the wait times out, and 40001 if the transaction must be retried. A failed debit leaves its key free.
 fn debit_once<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
@@ -36,6 +47,7 @@ fn debit_once<'a>(
     Ok(call.value(response.map_or(Value::Null, Value::Json)))
 }
 
+/// Like [`debit_once`], but returns the whole outcome, which tells a replay from a first call.
 fn debit_request<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
@@ -73,26 +85,19 @@ fn perform<'a>(
     store: &Store<'a>,
     contract: &Contract,
 ) -> Result<Outcome<'a>> {
-    let call = KeyedCall {
+    let keyed = KeyedCall {
         identity: Identity::Debit {
             account_id: debit.account_id,
             request_key: debit.request_key,
         },
-        incoming: IncomingRequest::Body {
-            request: jsonb::object(call.memory(), "amount", debit.amount),
-            identity: [
-                b"",
-                Operation::Debit.name().bytes(),
-                debit.request_key.bytes(),
-            ],
-            contract: None,
-        },
+        incoming: IncomingRequest::exact(jsonb::object(call.memory(), "amount", debit.amount)),
         account_id: Some(debit.account_id),
+        // The contract's size limits and storage settings do not apply to a debit's fixed request and response.
         contract: None,
         deadline: arguments::deadline_for(contract, None)?,
     };
     let effect = DebitEffect::new(debit.account_id, debit.amount);
-    Ok(match once(store, &call, &effect)? {
+    Ok(match once(store, &keyed, &effect)? {
         OnceResult::Replayed(outcome) => outcome,
         OnceResult::Performed {
             returned,

@@ -120,6 +120,15 @@ pub enum IncomingRequest<'a> {
 }
 
 impl<'a> IncomingRequest<'a> {
+    /// A request that is always stored whole and compared for equality. It needs no identity, which only a digest uses.
+    pub fn exact(request: Json<'a>) -> Self {
+        IncomingRequest::Body {
+            request,
+            identity: Default::default(),
+            contract: None,
+        }
+    }
+
     /// Returns the form of this request that a new record stores. Without a contract, the whole request is stored.
     pub fn stored(&self, memory: Memory<'a>, contract: Option<&Contract>) -> StoredRequest<'a> {
         match *self {
