@@ -4,14 +4,17 @@ import re
 from dataclasses import replace
 
 from calls import items
-from statements import Statement, argument_types, split, tokens
+from statements import SourceError, Statement, argument_types, split, tokens
 
-COMMENT = re.compile(r"COMMENT ON (FUNCTION|PROCEDURE) @extschema@\.(\w+)")
+COMMENT = re.compile(r"COMMENT ON (?P<kind>FUNCTION|PROCEDURE) @extschema@\.(?P<name>\w+)")
 # This edition has no grants for single scopes.
 SCOPE_ERROR = re.compile("scope not granted|no scope granted")
-# The text before a PL/pgSQL function's declarations, the declarations, and the rest.
-PLPGSQL = re.compile(r"(.*?\nLANGUAGE plpgsql .*?\$\w*\$\n(?:#variable_conflict \w+\n)?)(.*?)(\bBEGIN\n.*)", re.DOTALL)
-TEXT = r"(?:pg_catalog\.)?(text(?:\[\])?)"
+PLPGSQL = re.compile(
+    r"(?P<head>.*?\nLANGUAGE plpgsql .*?\$\w*\$\n(?:#variable_conflict \w+\n)?)"
+    r"(?P<declarations>(?:DECLARE\n.*?)??)(?P<body>^BEGIN\n.*)",
+    re.DOTALL | re.MULTILINE,
+)
+TEXT = r"(?:pg_catalog\.)?(?P<type>text(?:\[\])?)"
 COLLATE = 'COLLATE pg_catalog."default"'
 
 
@@ -20,7 +23,7 @@ def comments(script: str) -> dict[str, Statement]:
     result = {}
     for text in split(script):
         if (head := COMMENT.match(text)) and not (literal := tokens(text)[-1]).startswith("'Internal"):
-            kind, name = head.groups()
+            kind, name = head.group("kind", "name")
             literal = SCOPE_ERROR.sub("not granted", literal)
             signature = f"{name}({argument_types(text)})"
             identity = f"{kind} {signature}"
@@ -34,15 +37,18 @@ def with_default_collation(routine: Statement) -> Statement:
     PL/pgSQL gives all parameters and variables the collation of the call's arguments. That would conflict with the
     collation "C" of the tables, and could make different keys equal.
     """
-    if not (parts := PLPGSQL.fullmatch(routine.text)):
+    if not re.search(r"\bLANGUAGE\s+'?plpgsql\b", routine.text, re.IGNORECASE):
         return routine
-    head, declarations, body = parts.groups()
+    if not (parts := PLPGSQL.fullmatch(routine.text)):
+        raise SourceError(f"cannot set the collation of the parameters of {routine.identity}: start a line with "
+                          "LANGUAGE plpgsql, and give DECLARE and BEGIN their own lines")
+    head, declarations, body = parts.group("head", "declarations", "body")
     copies = "".join(
-        f"    {parameter[1]} pg_catalog.{parameter[2]} {COLLATE} := ${number};\n"
+        f"    {parameter['name']} pg_catalog.{parameter['type']} {COLLATE} := ${number};\n"
         for number, (start, end) in enumerate(items(head, head.index("(") + 1), 1)
-        if (parameter := re.match(rf"\s*(\w+) {TEXT}", head[start:end]))
+        if (parameter := re.match(rf"\s*(?P<name>\w+) {TEXT}", head[start:end]))
     )
     if not copies:
         return routine
-    declarations = re.sub(rf"(?m)^    \w+ (CONSTANT )?{TEXT}", rf"\g<0> {COLLATE}", declarations)
+    declarations = re.sub(rf"(?m)^    \w+ (?:CONSTANT )?{TEXT}", rf"\g<0> {COLLATE}", declarations)
     return replace(routine, text=f"{head}DECLARE\n{copies}{declarations}{body}")

@@ -94,6 +94,11 @@ edition() {
 }
 check_match 'a line comment in a literal' 'comment marker' "$(edition "'a -- b'")"
 check_match 'a block comment in a literal' 'comment marker' "$(edition "'/items/*'")"
+cat >sql/hosted/src/part.sql <<'SQL'
+CREATE FUNCTION @extschema@.f(a int4, b text[]) RETURNS int4
+LANGUAGE plpgsql AS $$ BEGIN RETURN a; END $$;
+SQL
+check_match 'a public body whose collation cannot be set is rejected' 'collation .* FUNCTION f\(' "$(generate || true)"
 edition 'f2()' 2 3
 cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
 check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(edition 1)"
