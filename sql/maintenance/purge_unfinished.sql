@@ -87,9 +87,23 @@ BEGIN
                        AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                 )
                 SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
-                $$, schema, records, format(ended_at, schema, format('h.scope = ANY (%L)', shard.scopes)),
-                    shard.scopes, shard.items, is_unfinished, max_rows - purged, contract.forgotten_before, mark_gone,
-                    contract.expired_before) INTO batch;
+                $$,
+                -- 1, 2: the extension's schema, and the table or partition.
+                schema, records,
+                -- 3: an expression for the end of the record's lease.
+                format(ended_at, schema, format('h.scope = ANY (%L)', shard.scopes)),
+                -- 4, 5: the candidates' scopes, which are users' text and select the shard, and their ctids.
+                shard.scopes, shard.items,
+                -- 6: the condition that the record is an unfinished attempt of this operation.
+                is_unfinished,
+                -- 7: the number of records that still fit into the batch.
+                max_rows - purged,
+                -- 8: a lease that ended at this time or later leaves a tombstone. With NULL, none does.
+                contract.forgotten_before,
+                -- 9: the assignments that turn a record into a tombstone.
+                mark_gone,
+                -- 10: a record is purged only if its lease ended before this time.
+                contract.expired_before) INTO batch;
             purged := purged + batch.purged;
             tombstones := tombstones || batch.tombstones;
             IF purged = max_rows THEN

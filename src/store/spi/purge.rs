@@ -30,7 +30,8 @@ const RANGE_BLOCKS: i64 = 128;
 const MIN_SUMMARIZED_BLOCKS: i64 = 4096;
 
 const SETTINGS: [(&CStr, &CStr); 5] = [
-    // A fixed search path keeps cached plans valid for all callers.
+    // Security depends on this path: `purge::step` runs as the owner, and does not qualify operators, functions or
+    // types. Without `pg_temp` at its end, temporary types would be found first.
     (c"search_path", c"pg_catalog, pg_temp"),
     // A synchronized scan would not start at the first block.
     (c"synchronize_seqscans", c"off"),

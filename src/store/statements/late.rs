@@ -2,6 +2,8 @@
 //!
 //! A purge applies the rule of `idempotency_visible_at()`, but searches the table once per batch, because a GiST search
 //! costs more than purging a record. The range expressions must match those of the indexes, or these are not used.
+//!
+//! A purge fixes the search path. [`note`] can run with the caller's, so it qualifies every name.
 
 use crate::pg::extension;
 use crate::store::layout::LATE;
@@ -10,9 +12,9 @@ use crate::value::ColumnType::{Text, Timestamp};
 use pgrx::pg_sys::Oid;
 
 /// The period of row `l`, which has no end until a prepared transaction is seen to be committed.
-const PERIOD: &str = "pg_catalog.tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)";
-const FIRST_ID: &str = "l.transaction_id::pg_catalog.text::pg_catalog.int8";
-const SEEN_AT: &str = "pg_catalog.max(COALESCE(l.seen_at, 'infinity'))";
+const PERIOD: &str = "tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)";
+const FIRST_ID: &str = "l.transaction_id::text::int8";
+const SEEN_AT: &str = "max(COALESCE(l.seen_at, 'infinity'))";
 
 /// The optional columns that the installed extension version has.
 #[derive(Clone, Copy)]
@@ -38,8 +40,8 @@ impl LateColumns {
             return expired_before.to_owned();
         }
         format!(
-            "LEAST({expired_before}, (SELECT pg_catalog.min(l.started_at) FROM {schema}.{LATE} AS l \
-              WHERE l.started_at IS NOT NULL AND {PERIOD} OPERATOR(pg_catalog.@>) {expired_before}))"
+            "LEAST({expired_before}, (SELECT min(l.started_at) FROM {schema}.{LATE} AS l \
+              WHERE l.started_at IS NOT NULL AND {PERIOD} @> {expired_before}))"
         )
     }
 
@@ -47,41 +49,42 @@ impl LateColumns {
     /// latest one that may have written its row `c`. That is NULL or before `c.stored_at` if there is none.
     pub fn commits(self, schema: &str) -> (String, String) {
         let late = format!("{schema}.{LATE} AS l");
-        let has_id = self.has_range("OPERATOR(pg_catalog.@>) c.id");
-        let has_any_id = self.has_range("OPERATOR(pg_catalog.&&) (SELECT b.ids FROM bounds AS b)");
+        let has_id = self.has_range("@> c.id");
+        let has_any_id = self.has_range("&& (SELECT b.ids FROM bounds AS b)");
+        // `bounds` spans the candidates' times and transaction IDs, and `writers` has the late IDs within that span.
         let mut ctes = format!(
             "bounds AS MATERIALIZED (\
-               SELECT pg_catalog.tstzrange(pg_catalog.min(c.stored_at), pg_catalog.max(c.stored_at), '[]') AS times, \
-                      pg_catalog.int8range(pg_catalog.min(c.id), pg_catalog.max(c.id), '[]') AS ids, \
-                      pg_catalog.array_agg(c.writer) AS writers \
-                 FROM candidate AS c WHERE c.id IS NOT NULL HAVING pg_catalog.min(c.id) IS NOT NULL\
+               SELECT tstzrange(min(c.stored_at), max(c.stored_at), '[]') AS times, \
+                      int8range(min(c.id), max(c.id), '[]') AS ids, \
+                      array_agg(c.writer) AS writers \
+                 FROM candidate AS c WHERE c.id IS NOT NULL HAVING min(c.id) IS NOT NULL\
              ), writers AS MATERIALIZED (\
-               SELECT pg_catalog.range_agg(w.ids) AS ids FROM (\
-                 SELECT pg_catalog.int8range({FIRST_ID}, {FIRST_ID}, '[]') FROM {late} \
-                  WHERE l.transaction_id OPERATOR(pg_catalog.=) ANY ((SELECT b.writers FROM bounds AS b)::pg_catalog.xid[]) \
+               SELECT range_agg(w.ids) AS ids FROM (\
+                 SELECT int8range({FIRST_ID}, {FIRST_ID}, '[]') FROM {late} \
+                  WHERE l.transaction_id = ANY ((SELECT b.writers FROM bounds AS b)::xid[]) \
                   UNION ALL SELECT {ids} FROM {late} WHERE {has_any_id}) AS w (ids)\
              )",
             ids = self.ids()
         );
         let mut commit = format!(
-            "CASE WHEN (SELECT w.ids FROM writers AS w) OPERATOR(pg_catalog.@>) c.id \
+            "CASE WHEN (SELECT w.ids FROM writers AS w) @> c.id \
                   THEN (SELECT {SEEN_AT} FROM {late} \
-                         WHERE l.transaction_id OPERATOR(pg_catalog.=) c.writer OR {has_id}) END"
+                         WHERE l.transaction_id = c.writer OR {has_id}) END"
         );
         if self.periods {
             // Of the periods that start before a record, the last to end contains it, unless that end precedes it.
             ctes += &format!(
                 ", periods AS MATERIALIZED (\
-                   SELECT pg_catalog.array_agg(p.started_at ORDER BY p.started_at) AS starts, \
-                          pg_catalog.array_agg(p.seen_at ORDER BY p.started_at) AS ends \
+                   SELECT array_agg(p.started_at ORDER BY p.started_at) AS starts, \
+                          array_agg(p.seen_at ORDER BY p.started_at) AS ends \
                      FROM (SELECT l.started_at, {SEEN_AT} OVER (ORDER BY l.started_at) AS seen_at FROM {late} \
                             WHERE l.started_at IS NOT NULL \
-                              AND {PERIOD} OPERATOR(pg_catalog.&&) (SELECT b.times FROM bounds AS b)) AS p\
+                              AND {PERIOD} && (SELECT b.times FROM bounds AS b)) AS p\
                  )"
             );
             commit = format!(
                 "GREATEST({commit}, (SELECT p.ends FROM periods AS p)\
-                                    [pg_catalog.width_bucket(c.stored_at, (SELECT p.starts FROM periods AS p))])"
+                                    [width_bucket(c.stored_at, (SELECT p.starts FROM periods AS p))])"
             );
         }
         (ctes, commit)
@@ -90,11 +93,11 @@ impl LateColumns {
     /// An expression for the range of IDs in row `l`.
     fn ids(self) -> String {
         let last = if self.ranges {
-            "l.last_transaction_id::pg_catalog.text::pg_catalog.int8"
+            "l.last_transaction_id::text::int8"
         } else {
             FIRST_ID
         };
-        format!("pg_catalog.int8range({FIRST_ID}, {last}, '[]')")
+        format!("int8range({FIRST_ID}, {last}, '[]')")
     }
 
     /// The condition that row `l` has a range of IDs that counts, and that passes `test`.

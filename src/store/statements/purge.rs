@@ -1,7 +1,7 @@
 //! The statements of a purge. `idempotency_fate()` decides whether a record is kept, deleted or turned into a
 //! tombstone.
 
-use crate::store::layout::{CONTRACT, HISTORY, LATE, PROGRESS};
+use crate::store::layout::{HISTORY, PROGRESS};
 use crate::store::statements::late::LateColumns;
 use crate::store::statements::{quoted, Statement};
 use crate::value::ColumnType::{self, Bigint, Int, Text, Timestamp};
@@ -159,70 +159,36 @@ pub struct Features {
     pub summaries: bool,
 }
 
-/// The SQL condition that all durations of contract `c` are positive. It repeats `idempotency_are_positive()`, which is
-/// missing before version 0.4.0.
-const ARE_POSITIVE: &str = "LEAST(pg_catalog.date_part('epoch', c.retention), \
-    pg_catalog.date_part('epoch', c.tombstone_retention), pg_catalog.date_part('epoch', c.retry_window), \
-    pg_catalog.date_part('epoch', c.lease)) OPERATOR(pg_catalog.>) 0";
-
 /// The least number of candidates that a batch lists, so that a small batch passes quickly over records that are
 /// retained by their transaction ID.
 const MIN_CANDIDATES: i32 = 100;
 
-/// The statement that purges up to `$3` due records with a ctid from `$1` up to, but not including, `$2`. A record is
-/// due when its retention, or its tombstone's retention, has expired. The statement returns the number of records
-/// purged, the block and item of the last record examined if it stopped before `$2`, and the number of operations that
-/// have a retention period.
-///
-/// The contracts are locked until the batch commits, so that a retention cannot be extended meanwhile. An operation
-/// whose contract is being changed is skipped. Due records are found, locked without waiting, and purged if they are
-/// unchanged. The scan must follow ctid order and stop at the limit, so `OFFSET 0` keeps the planner from using an
-/// index that a DBA has added.
-///
-/// The scan lists candidates, whose late transactions are then looked up together. Their commit time is stored in the
-/// tombstone, so that it need not be looked up again.
+/// The statement that purges one batch of `table`, as `purge_step.sql` explains. It must run with the search path
+/// `pg_catalog, pg_temp`, because neither it nor its fragments qualify the server's names.
 pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     let schema = quoted(schema);
     let relation = relation(table);
-    let Purged {
-        built_in,
-        is_of_operation,
-        state,
-        completed_at,
-        mark_gone,
-        ..
-    } = table;
+    let built_in = &table.built_in;
     let operations = match built_in {
-        Some(name) => format!("c.operation OPERATOR(pg_catalog.=) '{name}'"),
-        None => format!(
-            "c.operation OPERATOR(pg_catalog.<>) ALL (SELECT {schema}.idempotency_built_in_operations())"
-        ),
+        Some(name) => format!("c.operation = '{name}'"),
+        None => format!("c.operation <> ALL (SELECT {schema}.idempotency_built_in_operations())"),
     };
-    // `idempotency_record` holds records of many operations, each with its own retention. The CTE `lookup` has their
-    // times in the arrays `cutoff`, `expired_before` and `forgotten_before`. Its jsonb object `positions` maps an
-    // operation to its array index, because PostgreSQL finds a jsonb key by binary search. The arrays store NULL as
-    // 'infinity', because subscripting takes constant time only in an array without NULLs.
+    // A built-in operation has its own table. `idempotency_record` holds many operations, each with its own retention.
     let terms_of_record = match built_in {
         Some(_) => "terms",
         None => {
             "(SELECT r.operation, (SELECT l.expired_before FROM lookup AS l)[p.position] AS expired_before, \
                      (SELECT l.cutoff FROM lookup AS l)[p.position] AS cutoff, \
                      NULLIF((SELECT l.forgotten_before FROM lookup AS l)[p.position], 'infinity') AS forgotten_before \
-                FROM (SELECT ((SELECT l.positions FROM lookup AS l) \
-                              OPERATOR(pg_catalog.->>) r.operation)::pg_catalog.int4 OFFSET 0) AS p (position))"
+                FROM (SELECT ((SELECT l.positions FROM lookup AS l) ->> r.operation)::int4 OFFSET 0) AS p (position))"
         }
     };
     let committed_at = if features.commit_timestamps {
-        "pg_catalog.pg_xact_commit_timestamp(r.xmin)"
+        "pg_xact_commit_timestamp(r.xmin)"
     } else {
-        "NULL::pg_catalog.timestamptz"
+        "NULL::timestamptz"
     };
-    let cutoff = features.late.cutoff(&schema, "c.expired_before");
     let (late_transactions, late_commit) = features.late.commits(&schema);
-    let max_candidates = format!("GREATEST($3, {MIN_CANDIDATES})");
-    let fate = format!(
-        "{schema}.idempotency_fate(c.state, c.completed_at, c.expired_before, c.forgotten_before)"
-    );
     // A tombstone keeps its record's old timestamp, but the update can write it to any block. Drop the purge summary
     // that covers the new block, or a later round could skip the block although the tombstone is due.
     let drop_summaries = if features.summaries {
@@ -234,84 +200,33 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
         String::new()
     };
     // The history of an attempt is deleted with its record.
-    let history = match built_in {
+    let delete_history = match built_in {
         Some(_) => String::new(),
         None => format!(
             ", history AS (DELETE FROM {schema}.{} AS h USING ONLY {relation} AS r \
-             WHERE r.ctid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT l.tid FROM unchanged AS l)) \
-             AND h.scope OPERATOR(pg_catalog.=) r.scope \
-             AND h.operation OPERATOR(pg_catalog.=) r.operation \
-             AND h.request_key OPERATOR(pg_catalog.=) r.request_key)",
+             WHERE r.ctid = ANY (ARRAY(SELECT l.tid FROM unchanged AS l)) \
+             AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)",
             HISTORY.name
         ),
     };
-    let has_verdict = has_verdict_abandoned(table, &schema);
     let text = format!(
-        "WITH contracts AS MATERIALIZED (\
-           SELECT c.operation, {schema}.idempotency_before(c.retention, '0'::pg_catalog.interval) AS expired_before, \
-                  {schema}.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before \
-             FROM {schema}.{CONTRACT} AS c WHERE c.retention IS NOT NULL AND {operations} AND {ARE_POSITIVE} \
-              FOR SHARE SKIP LOCKED\
-         ), terms AS MATERIALIZED (\
-           SELECT c.*, {cutoff} AS cutoff FROM contracts AS c\
-         ), lookup AS MATERIALIZED (\
-           SELECT pg_catalog.jsonb_object(pg_catalog.array_agg(t.operation), \
-                                          pg_catalog.array_agg(t.position::pg_catalog.text)) AS positions, \
-                  pg_catalog.array_agg(t.expired_before) AS expired_before, pg_catalog.array_agg(t.cutoff) AS cutoff, \
-                  pg_catalog.array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten_before \
-             FROM (SELECT t.*, pg_catalog.row_number() OVER () AS position FROM terms AS t) AS t\
-         ), candidate AS MATERIALIZED (\
-           SELECT c.*, CASE WHEN c.stored_at IS NOT NULL AND EXISTS (SELECT FROM {schema}.{LATE}) \
-                            THEN c.writer::pg_catalog.text::pg_catalog.int8 END AS id \
-             FROM (SELECT r.ctid AS tid, r.xmin AS writer, s.state, t.cutoff, t.expired_before, t.forgotten_before, \
-                          CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' THEN r.{completed_at} END AS stored_at, \
-                          GREATEST(r.{completed_at}, CASE WHEN s.state OPERATOR(pg_catalog.<>) 'gone' \
-                                                          THEN {committed_at} END) AS completed_at \
-                     FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY {relation} AS r \
-                            WHERE r.ctid OPERATOR(pg_catalog.>=) $1::pg_catalog.tid \
-                              AND r.ctid OPERATOR(pg_catalog.<) $2::pg_catalog.tid \
-                              AND {schema}.idempotency_offer_processor() \
-                           OFFSET 0) AS r \
-                    CROSS JOIN LATERAL (\
-                          SELECT t.* FROM {terms_of_record} AS t \
-                           WHERE {is_of_operation} AND r.{completed_at} OPERATOR(pg_catalog.<) t.expired_before \
-                          OFFSET 0) AS t \
-                    CROSS JOIN LATERAL (SELECT {state}) AS s (state) \
-                    WHERE EXISTS (SELECT FROM terms) OFFSET 0) AS c \
-            WHERE (c.stored_at OPERATOR(pg_catalog.>=) c.cutoff) IS NOT TRUE AND {fate} IS NOT NULL \
-            LIMIT {max_candidates}\
-         ), {late_transactions}, due AS MATERIALIZED (\
-           SELECT c.tid, c.completed_at, c.forgotten_before, {fate} AS fate \
-             FROM (SELECT c.tid, c.state, c.expired_before, c.forgotten_before, \
-                          GREATEST(c.completed_at, CASE WHEN c.id IS NOT NULL THEN {late_commit} END) AS completed_at \
-                     FROM candidate AS c OFFSET 0) AS c \
-            WHERE {fate} IS NOT NULL LIMIT $3\
-         ), locked AS MATERIALIZED (\
-           SELECT d.tid, d.completed_at, r.ctid AS locked_tid, \
-                  CASE WHEN d.fate OPERATOR(pg_catalog.=) 'gone' AND d.forgotten_before IS NULL AND {has_verdict} \
-                       THEN 'deleted' ELSE d.fate END AS fate \
-             FROM due AS d \
-             JOIN ONLY {relation} AS r ON r.ctid OPERATOR(pg_catalog.=) d.tid \
-            WHERE {schema}.idempotency_offer_processor() FOR UPDATE OF r SKIP LOCKED\
-         ), unchanged AS MATERIALIZED (\
-           SELECT l.* FROM locked AS l WHERE l.tid OPERATOR(pg_catalog.=) l.locked_tid\
-         ), deleted AS (\
-           DELETE FROM ONLY {relation} AS r WHERE r.ctid OPERATOR(pg_catalog.=) ANY (ARRAY(\
-                  SELECT u.tid FROM unchanged AS u WHERE u.fate OPERATOR(pg_catalog.=) 'deleted')) \
-           RETURNING {schema}.idempotency_offer_processor()\
-         ), marked AS (\
-           UPDATE ONLY {relation} AS r SET {mark_gone}, {completed_at} = u.completed_at FROM unchanged AS u \
-            WHERE u.fate OPERATOR(pg_catalog.=) 'gone' AND r.ctid OPERATOR(pg_catalog.=) u.tid \
-           RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor()\
-         ){history} \
-         SELECT (SELECT pg_catalog.count(*) FROM deleted) OPERATOR(pg_catalog.+) \
-                (SELECT pg_catalog.count(*) FROM marked), d.parts[1], d.parts[2], \
-                (SELECT pg_catalog.count(*) FROM terms) \
-           FROM pg_catalog.btrim(COALESCE(\
-                  (SELECT pg_catalog.max(d.tid) FROM due AS d HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) $3), \
-                  (SELECT pg_catalog.max(c.tid) FROM candidate AS c \
-                   HAVING pg_catalog.count(*) OPERATOR(pg_catalog.=) {max_candidates}))::pg_catalog.text, '()') \
-                AS last, CAST(pg_catalog.string_to_array(last, ',') AS pg_catalog.int8[]) AS d (parts){drop_summaries}"
+        include_str!("purge_step.sql"),
+        schema = schema,
+        relation = relation,
+        operations = operations,
+        cutoff = features.late.cutoff(&schema, "c.expired_before"),
+        terms_of_record = terms_of_record,
+        is_of_operation = table.is_of_operation,
+        state = table.state,
+        completed_at = table.completed_at,
+        committed_at = committed_at,
+        min_candidates = MIN_CANDIDATES,
+        late_transactions = late_transactions,
+        late_commit = late_commit,
+        has_verdict_abandoned = has_verdict_abandoned(table, &schema),
+        mark_gone = table.mark_gone,
+        delete_history = delete_history,
+        drop_summaries = drop_summaries,
     );
     Statement {
         text,
@@ -319,16 +234,16 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     }
 }
 
-/// The SQL condition that record `r` ended with the verdict `abandoned`, and not by `abandon_request`. Such a record
-/// needs no permanent tombstone. This is an aggregate, because the planner may hash the whole history for an `EXISTS`.
+/// The SQL condition that record `r` ended with the verdict `abandoned`, and not by `abandon_request`. This is an
+/// aggregate, because the planner may hash the whole history for an `EXISTS`.
 fn has_verdict_abandoned(table: &Purged, schema: &str) -> String {
     match table.built_in {
         Some(_) => "false".into(),
         None => format!(
-            "(SELECT pg_catalog.bool_or(h.note IS NOT NULL) FROM {schema}.{} AS h \
-               WHERE h.scope OPERATOR(pg_catalog.=) r.scope AND h.operation OPERATOR(pg_catalog.=) r.operation \
-                 AND h.request_key OPERATOR(pg_catalog.=) r.request_key \
-                 AND h.attempt OPERATOR(pg_catalog.=) r.attempt AND h.event OPERATOR(pg_catalog.=) 'abandoned')",
+            "(SELECT bool_or(h.note IS NOT NULL) FROM {schema}.{} AS h \
+               WHERE h.scope = r.scope AND h.operation = r.operation \
+                 AND h.request_key = r.request_key \
+                 AND h.attempt = r.attempt AND h.event = 'abandoned')",
             HISTORY.name
         ),
     }
