@@ -46,7 +46,8 @@ def purge(request, connection):
 def add_records(database, *, live=0, expired=0):
     """Each live record fills a quarter of a block."""
     database.execute(f"""
-        INSERT INTO idempotency.idempotency_record (scope, operation, request_key, state, request, response, completed_at)
+        INSERT INTO idempotency.idempotency_record
+               (scope, operation, request_key, state, request, response, completed_at)
         SELECT 's', 'live:v1', n, 'completed', '1', to_jsonb(repeat('x', 1700)), now()
           FROM generate_series(1, {live}) AS n;
         INSERT INTO idempotency.accepted_message (subscriber, message_id, accepted_at)
@@ -70,8 +71,9 @@ def test_live_table_is_read_once(database, purge, expired):
 def test_time_limit_interrupts_a_scan(database, purge):
     # A batch reads at most 4,096 blocks, and only the last record has expired.
     add_records(database, live=17000)
-    database.execute("UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' WHERE request_key = '17000'")
-    database.execute("UPDATE idempotency.idempotency_purge_state SET next_block = 0")
+    database.execute("""
+        UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' WHERE request_key = '17000';
+        UPDATE idempotency.idempotency_purge_state SET next_block = 0""")
     # Each run ends after one batch, and the four tables take turns.
     assert [sum(purge(time_limit=0) for _ in range(4)) for _ in range(2)] == [0, 1]
 
