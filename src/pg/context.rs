@@ -70,17 +70,6 @@ pub(super) fn with_callback<T>(
     body()
 }
 
-/// Whether a caller is inside [`with_callback`] with this `argument`.
-pub(super) fn has_callback(argument: *mut c_void) -> bool {
-    // SAFETY: each callback in the list belongs to an active frame.
-    unsafe {
-        core::iter::successors(pg_sys::error_context_stack.as_ref(), |it| {
-            it.previous.as_ref()
-        })
-        .any(|callback| callback.arg == argument)
-    }
-}
-
 /// Writes the same line as the SQL edition's `idempotency_key_error()`.
 fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()> {
     let labels = ["idempotency scope ", ", operation ", ", key "];

@@ -1,6 +1,8 @@
 //! Allocates in PostgreSQL memory contexts.
 
 pub mod allocator;
+#[cfg(all(target_os = "linux", not(test)))]
+mod error_copy;
 
 use crate::pg::{unguarded, values};
 use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};

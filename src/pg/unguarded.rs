@@ -6,10 +6,10 @@
 use core::ffi::{c_char, c_int, c_void};
 use pgrx::pg_sys::{
     CmdType, CommandId, Datum, DestReceiver, FunctionCallInfo, IndexInfo, IndexScanDesc,
-    IndexUniqueCheck, ItemPointer, List, MemoryContext, MemoryContextCallback, Numeric, Oid,
-    ParamListInfo, PlannedStmt, ProcessUtilityContext, QueryCompletion, QueryDesc,
-    QueryEnvironment, RegProcedure, Relation, ScanDirection, ScanKey, Snapshot, TransactionId,
-    TupleDesc, TupleTableSlot, TupleTableSlotOps, XactCallback,
+    IndexUniqueCheck, ItemPointer, List, MemoryContext, Numeric, Oid, ParamListInfo, PlannedStmt,
+    ProcessUtilityContext, QueryCompletion, QueryDesc, QueryEnvironment, RegProcedure, Relation,
+    ScanDirection, ScanKey, Snapshot, TransactionId, TupleDesc, TupleTableSlot, TupleTableSlotOps,
+    XactCallback,
 };
 
 /// The value to pass to `RegisterTimeout` to allocate an unused timeout ID. Any value at or above the server's
@@ -38,9 +38,6 @@ declare_checked! {
     pub fn GetTopTransactionIdIfAny() -> TransactionId;
     /// `statement_timestamp()`. Raises no error.
     pub fn GetCurrentStatementStartTimestamp() -> i64;
-
-    /// Raises no error.
-    pub fn MemoryContextRegisterResetCallback(context: MemoryContext, callback: *mut MemoryContextCallback);
 
     pub fn RegisterXactCallback(callback: XactCallback, argument: *mut c_void);
     pub fn UnregisterXactCallback(callback: XactCallback, argument: *mut c_void);

@@ -15,6 +15,15 @@ SET_UP = """
     EXCEPTION WHEN out_of_memory THEN
         RETURN to_jsonb(repeat('x', 9000000 * fill(spare::int)));
     END $$;
+    CREATE FUNCTION rethrow(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+    DECLARE
+        filled int;
+    BEGIN
+        RAISE '%', repeat('x', 3000);
+    EXCEPTION WHEN OTHERS THEN
+        filled := fill(spare::int);
+        RAISE;
+    END $$;
     CREATE FUNCTION run_long_statement(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
     BEGIN
         EXECUTE rpad('SELECT repeat(''x'', 9000000 * fill($1)) --', 20000) USING spare::int;
@@ -69,11 +78,19 @@ def test_unrelated_commit_without_memory(outcomes):
     assert outcomes(*statements, spares=[8]) == {"ERROR: 22023 committed"}
 
 
-@pytest.mark.parametrize("effect", ["divide", "fail_twice", "fail_with_long_context"])
-def test_effect_without_memory(outcomes, effect):
-    for call in (
-        f"run_once('s', 'a:v1', 'k', '{{spare}}', '{effect}(jsonb)')",
-        f"run_sql_once('s', 'a:v1', 'k', '{{spare}}', 'SELECT {effect}($1)')",
-        f"consume_batch('s', ARRAY['m'], ARRAY['{{spare}}'::jsonb], '{effect}(jsonb)')",
-    ):
-        assert outcomes(f"SELECT FROM {call}") <= {"", "ERROR: 22012", "ERROR: 53200", "FATAL: 53200"}, call
+@pytest.mark.parametrize(
+    "effect, expected",
+    [
+        ("divide", {"ERROR: 22012", "ERROR: 53200"}),
+        ("rethrow", {"ERROR: P0001", "ERROR: 53200"}),
+        ("fail_with_long_context", {"ERROR: 53200"}),
+        # The first failure has freed the spare block, and the effect has used that memory too.
+        ("fail_twice", {"ERROR: 53200", "FATAL: 53200"}),
+    ],
+)
+def test_effect_without_memory(outcomes, effect, expected):
+    assert outcomes(f"SELECT run_once('s', 'a:v1', 'k', '{{spare}}', '{effect}(jsonb)')") <= expected
+    assert outcomes(f"SELECT run_sql_once('s', 'a:v1', 'k', '{{spare}}', 'SELECT {effect}($1)')") <= expected
+    # A batch continues after a message has failed, and can then run out of memory without a spare block.
+    batch = f"consume_batch('s', ARRAY['m'], ARRAY[jsonb '{{spare}}'], '{effect}(jsonb)')"
+    assert outcomes(f"SELECT 'ERROR: ' || sqlstate FROM {batch}") <= expected | {"FATAL: 53200"}

@@ -1,12 +1,11 @@
-//! Keeps a lack of memory from restarting the server. Rust aborts the process if an allocation fails. pgrx copies each
-//! error that passes through Rust, and retries a failed copy until the error stack overflows, which is a PANIC.
+//! Keeps a failed Rust allocation from aborting the process, which would restart the whole server.
 //!
 //! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200 on failure.
-//! 2. Other allocations, and most errors, are small. If there is no room for one, a spare block is freed, and the next
-//!    SQL function raises 53200 unless the block can be allocated again.
+//! 2. Other allocations are small, and so are most of the errors that pgrx copies. If there is no room for one, a spare
+//!    block is freed, and the next SQL function raises 53200 unless the block can be allocated again.
 //! 3. If that is not enough, as for a huge error message, only this session ends, with FATAL 53200.
 
-use crate::pg::{context, unguarded};
+use crate::pg::context;
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::Cell;
 use core::ffi::{c_char, c_int, c_void};
@@ -15,24 +14,16 @@ use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
 use std::alloc::System;
 use std::collections::TryReserveError;
 
-/// The most free memory that a small allocation can need. PostgreSQL reduces a context's next block to this size before
-/// it gives up, and glibc maps as much when it cannot extend the heap.
-const MIN_ROOM: usize = 1 << 20;
-
-/// The layout of the spare block. It is never written, so it takes address space but no physical memory.
-const SPARE: Layout = Layout::new::<[u8; 2 * MIN_ROOM]>();
+/// The layout of the spare block, which is freed to make room when an allocation fails. It is never written, so it
+/// takes address space but no physical memory. Its size is twice the 1 MiB that glibc maps when it cannot extend the
+/// heap.
+const SPARE: Layout = Layout::new::<[u8; 2 << 20]>();
 
 const OUT_OF_MEMORY: c_int = PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as c_int;
 
 thread_local! {
     static SPARE_BLOCK: Cell<*mut u8> = const { Cell::new(null_mut()) };
     static CALLER_HANDLES_FAILURE: Cell<bool> = const { Cell::new(false) };
-    /// Whether an allocation has failed, and freed the spare block, since the server last entered the library.
-    static HAS_RUN_OUT: Cell<bool> = const { Cell::new(false) };
-    /// The registration of [`error_memory_reset`]. Its `func` is `None` while it is not registered.
-    static ON_RESET: Cell<pg_sys::MemoryContextCallback> = const {
-        Cell::new(pg_sys::MemoryContextCallback { func: None, arg: null_mut(), next: null_mut() })
-    };
     static IS_ENDING_SESSION: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -47,10 +38,6 @@ unsafe extern "C-unwind" {
 
 /// Runs a `try_reserve`, as in `reserve(|| map.try_reserve(1))`. Raises 53200 if it fails.
 pub fn reserve(try_reserve: impl FnOnce() -> Result<(), TryReserveError>) {
-    // Fail while the freed block still has room for the error.
-    if HAS_RUN_OUT.get() {
-        raise_out_of_memory();
-    }
     CALLER_HANDLES_FAILURE.set(true);
     let reserved = try_reserve();
     CALLER_HANDLES_FAILURE.set(false);
@@ -98,50 +85,30 @@ pub unsafe fn require_spare_block() {
     }
 }
 
-/// Runs `body`, and makes room for pgrx's copy of any error that it raises. This must be the whole body of every
-/// function with `#[pg_guard]`. It allocates nothing and raises no error itself.
+/// Runs `body`, and frees the spare block if the server runs out of memory meanwhile, so that the error can be reported
+/// and copied. This is the whole body of every function with `#[pg_guard]`. It allocates nothing and raises no error.
 pub fn with_spare_block<T>(body: impl FnOnce() -> T) -> T {
-    HAS_RUN_OUT.set(false);
-    let on_reset = ON_RESET.with(Cell::as_ptr);
-    // SAFETY: the structure and ErrorContext live as long as the process, and `func` prevents a second registration.
-    unsafe {
-        if (*on_reset).func.is_none() {
-            (*on_reset).func = Some(error_memory_reset);
-            unguarded::MemoryContextRegisterResetCallback(pg_sys::ErrorContext, on_reset);
+    unsafe extern "C-unwind" fn make_room(_argument: *mut c_void) {
+        // SAFETY: context callbacks run while a report is on the error stack.
+        if unsafe { geterrcode() } == OUT_OF_MEMORY {
+            free_spare_block_if_needed();
         }
     }
-    context::with_callback(make_room_for_error, on_reset.cast(), body)
+    context::with_callback(make_room, null_mut(), body)
 }
 
-/// An error context callback. It acts on every error, and not only on 53200, because the copy must not fail even once:
-/// pgrx has not yet removed the context callbacks of the functions that the error has left.
-unsafe extern "C-unwind" fn make_room_for_error(_argument: *mut c_void) {
-    // SAFETY: context callbacks run while a report is on the error stack. It is allocated in ErrorContext.
-    let (sqlstate, size) = unsafe { (geterrcode(), (*pg_sys::ErrorContext).mem_allocated) };
-    // A callback cannot read the report's level, but most notices and warnings have their default SQLSTATE.
-    if sqlstate != 0 && sqlstate != PgSqlErrorCode::ERRCODE_WARNING as c_int {
-        make_room(size);
+/// Frees the spare block, unless as much memory is available without it.
+pub(super) fn free_spare_block_if_needed() {
+    // SAFETY: the layout's size is not zero, and the trial block is freed with the same layout.
+    unsafe {
+        // `black_box` keeps the compiler from removing the unused allocation.
+        let trial = core::hint::black_box(System.alloc(SPARE));
+        if trial.is_null() {
+            free_spare_block();
+        } else {
+            System.dealloc(trial, SPARE);
+        }
     }
-}
-
-/// Makes room if the server runs out of memory while it builds an error, for example for a long statement in its
-/// CONTEXT. The server then resets ErrorContext from within, and would skip [`make_room_for_error`] in the end.
-unsafe extern "C-unwind" fn error_memory_reset(_argument: *mut c_void) {
-    let on_reset = ON_RESET.with(Cell::as_ptr);
-    // SAFETY: the server has unregistered the callback before calling it. The other variables are backend-local.
-    let is_building_error = unsafe {
-        (*on_reset).func = None;
-        pg_sys::CurrentMemoryContext == pg_sys::ErrorContext
-    };
-    if is_building_error && context::has_callback(on_reset.cast()) {
-        make_room(0);
-    }
-}
-
-/// Ensures that `size` bytes can be allocated, by freeing the spare block if necessary. Otherwise ends the session.
-fn make_room(size: usize) {
-    // The allocator does both. `black_box` keeps the compiler from removing the unused allocation.
-    core::hint::black_box(Vec::<u8>::with_capacity(size + MIN_ROOM));
 }
 
 /// Whether the session is ending from inside a failed allocation. Transaction callbacks must then do nothing, because
@@ -161,7 +128,7 @@ fn free_spare_block() {
 #[cold]
 #[allow(clippy::panic)]
 fn raise_out_of_memory() -> ! {
-    make_room(0);
+    free_spare_block();
     // pgrx converts this panic to an ERROR. Unlike `errors::raise`, a panic links into unit tests, which have no server.
     std::panic::panic_any(pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY,
@@ -212,7 +179,6 @@ fn recover(allocate: &dyn Fn() -> *mut u8) -> *mut u8 {
     if CALLER_HANDLES_FAILURE.get() {
         return null_mut();
     }
-    HAS_RUN_OUT.set(true);
     free_spare_block();
     let block = allocate();
     // Unit tests use this allocator too, but are not linked with the server.
