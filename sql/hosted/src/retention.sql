@@ -111,6 +111,10 @@ DECLARE
 BEGIN
     PERFORM idempotency_check_rows('max_rows', max_rows);
     purged := 0;
+    -- A round that was never begun has no tables left. Storing its number could make that of the next one overflow.
+    IF $2 > (SELECT max(s.round) + 1 FROM idempotency_purge_state AS s) THEN
+        RETURN;
+    END IF;
     next_round := COALESCE(round, idempotency_begin_round());
     SELECT * INTO p FROM idempotency_purge_state AS s
      WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL

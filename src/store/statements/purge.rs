@@ -49,8 +49,10 @@ pub struct Purged {
 }
 
 pub fn of(action: OnPurge, schema: &str) -> Statement {
-    let is_left = "(p.round OPERATOR(pg_catalog.<) $1 \
-                    OR p.round OPERATOR(pg_catalog.=) $1 AND p.finished_at IS NULL)";
+    // A round that was never begun has no tables left. Storing its number could make that of the next one overflow.
+    let is_left = format!("(p.round OPERATOR(pg_catalog.<) $1 OR p.round OPERATOR(pg_catalog.=) $1 AND p.finished_at IS NULL) \
+         AND $1 OPERATOR(pg_catalog.<=) \
+             (SELECT pg_catalog.max(round) OPERATOR(pg_catalog.+) 1 FROM {schema}.{PROGRESS})");
     let relation = "$1::pg_catalog.regclass";
     match action {
         OnPurge::BeginRound => Statement {

@@ -1,9 +1,16 @@
--- Purges up to $3 due records whose ctid is at least $1 and less than $2. step() in purge.rs fills in the names in
--- braces. Never write one in a comment, because a name may contain a line break.
+-- Purges up to $3 due records whose ctid is at least $1 and less than $2.
+--
+-- A finished record is due when its retention has passed since its commit. idempotency_fate() turns it into a tombstone
+-- if its contract has a tombstone retention or its key was abandoned, and otherwise deletes it. A tombstone is deleted
+-- when the tombstone retention has passed too, and never if there is none. A "late" transaction committed long after
+-- the times in its records, and is listed in idempotency_late_transaction.
+--
+-- step() in purge.rs replaces the placeholders in braces. Never write a placeholder in a comment, because a name may
+-- contain a line break. Each OFFSET 0 keeps the planner from merging a subquery, and so fixes the order of evaluation.
 WITH contracts AS MATERIALIZED (
-    -- This table's operations that have a retention. A record expires if it finished before expired_before, and so does
-    -- its tombstone before forgotten_before. The lock keeps a retention from being extended until this batch commits.
-    -- An operation whose contract is being changed is skipped.
+    -- This table's operations that have a retention. A record expires if it finished before expired_before, and its
+    -- tombstone if it finished before forgotten_before, which is NULL without a tombstone retention. The lock keeps a
+    -- retention from being extended until this batch commits. An operation whose contract is being changed is skipped.
     SELECT c.operation, {schema}.idempotency_before(c.retention, '0'::interval) AS expired_before,
            {schema}.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
       FROM {schema}.operation_contract AS c
@@ -30,7 +37,7 @@ WITH contracts AS MATERIALIZED (
       FROM (SELECT r.ctid AS tid, r.xmin AS writer, s.state, t.cutoff, t.expired_before, t.forgotten_before,
                    CASE WHEN s.state <> 'gone' THEN r.{completed_at} END AS stored_at,
                    GREATEST(r.{completed_at}, CASE WHEN s.state <> 'gone' THEN {committed_at} END) AS completed_at
-              -- The scan must follow ctid order and stop at the limit. OFFSET 0 keeps it from using an added index.
+              -- The scan must follow ctid order and stop at the limit. It must not use an index that a DBA has added.
               FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY {relation} AS r
                      WHERE r.ctid >= $1::tid AND r.ctid < $2::tid AND {schema}.idempotency_offer_processor()
                     OFFSET 0) AS r
@@ -66,7 +73,7 @@ due AS MATERIALIZED (
     -- A record that was updated since the scan has a new ctid, and may no longer be due.
     SELECT l.* FROM locked AS l WHERE l.tid = l.locked_tid
 ), deleted AS (
-    -- After the commit, these keys are new again.
+    -- After the commit, these keys are new again. A call whose conflicting record has vanished reserves its key again.
     DELETE FROM ONLY {relation} AS r
      WHERE r.ctid = ANY (ARRAY(SELECT u.tid FROM unchanged AS u WHERE u.fate = 'deleted'))
     RETURNING {schema}.idempotency_offer_processor()

@@ -13,6 +13,10 @@ WITH RECURSIVE step AS (
 SELECT * FROM step ORDER BY next_round, purged;
 SELECT message_id FROM accepted_message;
 
+-- A round that was never begun ends at once, and later purges still work.
+SELECT * FROM idempotency_purge_step(1, 9223372036854775807);
+SELECT purge_idempotency_batch(1);
+
 -- The batch size must be positive.
 SELECT idempotency_purge_step(0, NULL);
 SELECT idempotency_purge_step(NULL, NULL);
