@@ -3,14 +3,15 @@
 //! 1. Collections whose size depends on input grow through [`reserve`], which raises SQLSTATE 53200 on failure.
 //! 2. Other allocations are small, and so are most of the errors that pgrx copies. If there is no room for one, a spare
 //!    block is freed, and the next SQL function raises 53200 unless the block can be allocated again.
-//! 3. If that is not enough, as for a huge error message, only this session ends, with FATAL 53200.
+//! 3. If that is not enough, as for a huge error message, only this session ends, with FATAL 53200. For the copy of
+//!    an error, `error_copy.rs` ensures that on Linux.
 
 use crate::pg::context;
 use core::alloc::{GlobalAlloc, Layout};
 use core::cell::Cell;
 use core::ffi::{c_char, c_int, c_void};
 use core::ptr::{null, null_mut};
-use pgrx::{pg_sys, PgLogLevel, PgSqlErrorCode};
+use pgrx::{PgLogLevel, PgSqlErrorCode};
 use std::alloc::System;
 use std::collections::TryReserveError;
 
@@ -126,15 +127,15 @@ fn free_spare_block() {
 }
 
 #[cold]
-#[allow(clippy::panic)]
 fn raise_out_of_memory() -> ! {
     free_spare_block();
-    // pgrx converts this panic to an ERROR. Unlike `errors::raise`, a panic links into unit tests, which have no server.
-    std::panic::panic_any(pg_sys::panic::ErrorReport::new(
-        PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY,
-        "out of memory",
-        "reserve",
-    ))
+    // Unlike `errors::raise` and pgrx's own reports, this needs no `palloc`. Unit tests are not linked with the server.
+    #[cfg(not(test))]
+    // SAFETY: the closure owns nothing that needs dropping.
+    unsafe {
+        pgrx::pg_sys::ffi::pg_guard_ffi_boundary(|| report_out_of_memory(PgLogLevel::ERROR));
+    }
+    unreachable!("an error was thrown and not raised")
 }
 
 /// An allocator must not unwind, so it cannot raise an ERROR.
@@ -144,7 +145,7 @@ fn end_session() {
     // SAFETY: FATAL exits the process without unwinding or jumping. The context callbacks, which would need memory, are
     // therefore never needed again.
     unsafe {
-        pg_sys::error_context_stack = null_mut();
+        pgrx::pg_sys::error_context_stack = null_mut();
         report_out_of_memory(PgLogLevel::FATAL);
     }
 }
