@@ -15,8 +15,10 @@ released_library() {
         fi
         rm -rf "$folder/source"
         mkdir -p "$folder/source"
-        released_git archive "$commit" src sql | tar -x -C "$folder/source"
+        released_git archive "$commit" src sql scripts | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
+        # Releases before 0.9.0 have no build script.
+        [ -e "$folder/source/scripts/link.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
         # A distinct name keeps Cargo from confusing it with the current library or another release's.
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
