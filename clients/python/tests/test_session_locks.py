@@ -6,7 +6,7 @@ import django_support
 import pg_idempotency
 import pytest
 from comparison import engine, new_key, reason, rows
-from django.db import DatabaseError, connection
+from django.db import DatabaseError, connection, transaction
 from django.http import HttpResponse
 from django.test import RequestFactory
 from rules_support import fastapi_app, send_to, serve, until  # noqa: F401
@@ -119,6 +119,29 @@ def test_django_commits_nothing_with_the_unlock(serve_view, database, unlock):
             execute("SELECT 1 / 0")
 
     assert (serve_view(view)(new_key()).status_code, rows(database)) == (500, [])
+
+
+def unlock_in_vain_and_again():
+    with suppress(DatabaseError), transaction.atomic(), locked(execute):
+        execute("SELECT 1 / 0")
+    execute(UNLOCK)
+
+
+def fail_after_the_unlock():
+    with locked(execute, "SELECT 1 / (pg_advisory_unlock(12)::int - 1)"):
+        pass
+
+
+def fail_before_another_lock():
+    with locked(execute, f"{UNLOCK}, pg_try_advisory_lock(13)"):
+        execute("SELECT 1 / 0")
+
+
+@pytest.mark.parametrize("work", [unlock_in_vain_and_again, fail_after_the_unlock, fail_before_another_lock])
+def test_django_repeats_only_a_missing_unlock(serve_view, held, work):
+    execute(LOCK)  # As a middleware would.
+    serve_view(lambda _: work() or HttpResponse())(new_key())
+    assert held() == [12]
 
 
 def rejected(session):

@@ -13,6 +13,7 @@ from django.db.transaction import atomic
 from ..._database.drivers import Django
 from ..._database.exclusive import current_guard
 from ..._support.log import best_effort
+from ...errors import sqlstate
 from .rules import SECOND_CONNECTION, Guard, report_shared_pool
 from .statements import SESSION_UNLOCKS
 
@@ -63,9 +64,13 @@ class DjangoGuard(Guard):
             result = execute(sql, parameters, many, context)
         except Exception as error:
             self.failed(error)
-            if len(statements := self.parse(sql)) == 1 and statements[0].session_locks & SESSION_UNLOCKS:
+            locks = statements[0].session_locks if len(statements := self.parse(sql)) == 1 else None
+            # Only an unlock that never ran, because the guard or an aborted transaction rejected it.
+            if locks and locks <= SESSION_UNLOCKS and sqlstate(error) in ("", "25P02"):
                 self._failed_unlocks.append((sql, parameters))
             raise
+        if (sql, parameters) in self._failed_unlocks:  # The view has repeated the unlock itself.
+            self._failed_unlocks.remove((sql, parameters))
         self.after(sql, context["cursor"].rowcount)
         return result
 
