@@ -140,7 +140,7 @@ def fail_before_another_lock():
 @pytest.mark.parametrize("work", [unlock_in_vain_and_again, fail_after_the_unlock, fail_before_another_lock])
 def test_django_repeats_only_a_missing_unlock(serve_view, held, work):
     execute(LOCK)  # As a middleware would.
-    serve_view(lambda _: work() or HttpResponse())(new_key())
+    serve_view(lambda request: work() or HttpResponse())(new_key())
     assert held() == [12]
 
 
