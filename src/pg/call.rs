@@ -21,7 +21,8 @@ pub struct FunctionCall<'a> {
 /// arguments from outliving the call.
 ///
 /// # Safety
-/// `frame` must be the `fcinfo` that PostgreSQL passed to a C function with the version-1 calling convention.
+/// `frame` must be the `fcinfo` that PostgreSQL passed to a C function with the version-1 calling convention. Called
+/// directly inside `with_spare_block`.
 pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
     frame: pg_sys::FunctionCallInfo,
     body: impl for<'a> FnOnce(&FunctionCall<'a>) -> Result<Datum, E>,
@@ -30,8 +31,8 @@ pub unsafe fn dispatch<E: Into<errors::ErrorReport>>(
         frame,
         // SAFETY: PostgreSQL keeps the current memory context alive until it has used the function's result.
         memory: unsafe { Memory::current() },
-        // SAFETY: reads a backend-local variable.
-        error_context: unsafe { pg_sys::error_context_stack },
+        // SAFETY: the caller guarantees that the innermost callback is that of `with_spare_block`.
+        error_context: unsafe { (*pg_sys::error_context_stack).previous },
         subject: Subject::default(),
     };
     if !is_utf8() {
