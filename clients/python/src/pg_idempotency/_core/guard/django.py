@@ -65,8 +65,9 @@ class DjangoGuard(Guard):
         except Exception as error:
             self.failed(error)
             locks = statements[0].session_locks if len(statements := self.parse(sql)) == 1 else None
-            # Only an unlock that never ran, because the guard or an aborted transaction rejected it.
-            if locks and locks <= SESSION_UNLOCKS and sqlstate(error) in ("", "25P02"):
+            # Only an unlock that never ran, because the guard, Django or an aborted transaction rejected it.
+            is_rejected = error is self.failure or self.connection.needs_rollback or sqlstate(error) == "25P02"
+            if is_rejected and locks and locks <= SESSION_UNLOCKS:
                 self._failed_unlocks.append((sql, parameters))
             raise
         if (sql, parameters) in self._failed_unlocks:  # The view has repeated the unlock itself.
