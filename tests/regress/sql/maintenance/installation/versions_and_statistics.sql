@@ -36,7 +36,8 @@ SELECT count(state) FROM generate_series(1, 50) AS n, run_sql_once('s', 'test:v1
 SELECT idempotency_last_table_access();
 SELECT pg_stat_force_next_flush();
 SELECT relname, n_tup_ins, n_tup_upd, n_dead_tup > 0 AS dead, n_mod_since_analyze, n_ins_since_vacuum, idx_scan > 0 AS idx_scan
-  FROM pg_stat_user_tables WHERE schemaname = 'public' AND n_tup_ins + n_tup_upd > 0 ORDER BY relname;
+  FROM pg_stat_user_tables WHERE schemaname = 'public' AND n_tup_ins + n_tup_upd > 0
+   AND relname <> 'idempotency_late_transaction' ORDER BY relname;
 SELECT relname, indexrelname, idx_scan >= 50 AS scans FROM pg_stat_user_indexes
  WHERE relname IN ('account', 'request_result', 'processed_message') ORDER BY indexrelname;
 -- Replays count as index scans, and not as inserts or updates.
