@@ -144,6 +144,16 @@ def test_django_repeats_only_a_missing_unlock(serve_view, held, work):
     assert held() == [12]
 
 
+def test_django_view_that_retries_its_locked_work(serve_view, held):
+    def view(request):
+        for divisor in 0, 1:
+            with suppress(DatabaseError), transaction.atomic(), locked(execute):
+                execute(f"SELECT 1 / {divisor}")
+        return HttpResponse()
+
+    assert (serve_view(view)(new_key()).status_code, held()) == (200, [])
+
+
 def rejected(session):
     with locked(runner(session)):
         session.execute(text("COMMIT"))

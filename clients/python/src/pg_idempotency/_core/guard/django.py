@@ -15,7 +15,7 @@ from ..._database.exclusive import current_guard
 from ..._support.log import best_effort
 from ...errors import sqlstate
 from .rules import SECOND_CONNECTION, Guard, report_shared_pool
-from .statements import SESSION_UNLOCKS
+from .statements import SESSION_UNLOCKS, Statement
 
 
 class DjangoGuard(Guard):
@@ -28,6 +28,8 @@ class DjangoGuard(Guard):
         self.is_undone = False
         """The application has rolled back to a savepoint that precedes the reservation."""
         self._failed_unlocks: list[tuple[object, object]] = []
+        self._failed_before_lock = 0
+        """The number of failed unlocks before the latest lock. An equal unlock after it belongs to that lock."""
 
     def __enter__(self) -> Self:
         self.is_undone = False
@@ -45,6 +47,11 @@ class DjangoGuard(Guard):
         self.is_undone = True
         if not self.transaction:  # This guards the callback of a core function, not a view.
             super().reservation_undone()
+
+    def note_session_lock(self, statement: Statement) -> None:
+        super().note_session_lock(statement)
+        if statement.session_locks - SESSION_UNLOCKS:
+            self._failed_before_lock = len(self._failed_unlocks)
 
     def retry_unlocks(self) -> None:
         """Repeats the advisory unlocks that failed in the transaction, because a rollback keeps session-level locks."""
@@ -70,7 +77,7 @@ class DjangoGuard(Guard):
             if is_rejected and locks and locks <= SESSION_UNLOCKS:
                 self._failed_unlocks.append((sql, parameters))
             raise
-        if (sql, parameters) in self._failed_unlocks:  # The view has repeated the unlock itself.
+        if (sql, parameters) in self._failed_unlocks[self._failed_before_lock :]:  # The view has repeated it.
             self._failed_unlocks.remove((sql, parameters))
         self.after(sql, context["cursor"].rowcount)
         return result
