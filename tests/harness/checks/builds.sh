@@ -76,7 +76,7 @@ check '  which the server may read, whatever the umask' 644 "$(stat -c %a "$libr
 check '  with no file of an earlier build' no "$(succeeds test -e "$extension/idempotency--old.sql")"
 
 check 'a release is known by its sources' yes "$(build --release; succeeds is_packaged "$WORK/bin/pg_config" --release)"
-for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control; do
+for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control scripts/link.rs; do
     echo x >>"$ROOT/$file"
     check "  until $file changes" no "$(succeeds is_packaged "$WORK/bin/pg_config" --release)"
     build --release

@@ -43,6 +43,7 @@ SHOW plan_cache_mode;
 SET plan_cache_mode = force_custom_plan;
 ALTER TABLE request_result DISABLE TRIGGER before;
 SELECT state FROM begin_attempt('s', 'test:v1', 'attempt', '1');
+DELETE FROM idempotency_late_transaction;
 BEGIN;
 SELECT state FROM run_sql_once('s', 'test:v1', 'late', '1', 'SELECT 1');
 SELECT FROM pg_sleep(1.05);
