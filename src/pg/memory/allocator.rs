@@ -129,7 +129,7 @@ fn free_spare_block() {
 #[cold]
 fn raise_out_of_memory() -> ! {
     free_spare_block();
-    // Unlike `errors::raise` and pgrx's own reports, this needs no `palloc`. Unit tests are not linked with the server.
+    // pgrx would allocate its own report outside the guard. Unit tests are not linked with the server.
     #[cfg(not(test))]
     // SAFETY: the closure owns nothing that needs dropping.
     unsafe {
