@@ -34,9 +34,6 @@ make_data fresh_superuser
 make_data fresh_owner bank
 make_empty fresh_elsewhere
 
-# No access level has gained an object since 0.7.0.
-ADVICE=''
-if [[ $EARLIER = 0.[1-6].0 ]]; then ADVICE='SELECT public.idempotency_sync_grants();'; fi
 update() { # DATABASE UPDATING_ROLE OWNER
     # Default privileges must not apply to the objects that the update creates.
     sql -d "$1" -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO viewer' -c 'ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO viewer'
@@ -46,7 +43,7 @@ update() { # DATABASE UPDATING_ROLE OWNER
     sql -d "$1" -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM viewer' -c 'ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM viewer'
     if [ "$1" != elsewhere ]; then
         check "$1: each role can do what it could" "$(cat "$WORK/roles")" "$(as_roles "$1")"
-        check "$1: the owner is asked to give them the rest, if any" "$ADVICE" \
+        check "$1: the owner is asked to give them the rest" 'SELECT public.idempotency_sync_grants();' \
             "$(PGUSER=$3 sql -d "$1" -c 'SELECT next_statement FROM verify_idempotency()')"
     fi
     PGUSER=$3 sql -d "$1" <<<"SELECT format('SELECT %s.idempotency_sync_grants()', extnamespace::regnamespace) FROM pg_extension WHERE extname = 'idempotency' \\gexec" >/dev/null

@@ -288,8 +288,8 @@ def test_core_functions_take_a_timedelta(database, module):
         assert (await run("attempt", "t", "options:v1", key, {}, fn, lease=MINUTE, wait_timeout=MINUTE)).response == 1
         database.execute(f"UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' {ATTEMPTS}")
         await run("set_retention", "options:v1", timedelta(days=1))
-        # Each run ends after one batch, which is in one of the four tables.
-        assert sum([await run("purge", batch_size=1, time_limit=timedelta(0)) for _ in range(4)]) == 1
+        # Each run ends after one batch. The four tables take turns, and one that resumes midway needs two batches.
+        assert sum([await run("purge", batch_size=1, time_limit=timedelta(0)) for _ in range(8)]) == 1
 
     asyncio.run(check())
 
