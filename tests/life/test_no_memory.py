@@ -88,12 +88,9 @@ def test_unrelated_commit_without_memory(outcomes):
         ("fail_twice", {"ERROR: 53200", "FATAL: 53200"}),
     ],
 )
-def test_effect_without_memory(sh, outcomes, effect, expected):
+def test_effect_without_memory(outcomes, effect, expected):
     assert outcomes(f"SELECT run_once('s', 'a:v1', 'k', '{{spare}}', '{effect}(jsonb)')") <= expected
     assert outcomes(f"SELECT run_sql_once('s', 'a:v1', 'k', '{{spare}}', 'SELECT {effect}($1)')") <= expected
-    # With assertions, PostgreSQL's own abort allocates memory, which fails in a session that has none left.
-    if sh.run("sql -c 'SHOW debug_assertions'") == "on":
-        return
     # A batch continues after a message has failed, and can then run out of memory without a spare block.
     batch = f"consume_batch('s', ARRAY['m'], ARRAY[jsonb '{{spare}}'], '{effect}(jsonb)')"
     assert outcomes(f"SELECT 'ERROR: ' || sqlstate FROM {batch}") <= expected | {"FATAL: 53200"}
