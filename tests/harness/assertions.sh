@@ -1,8 +1,30 @@
 # shellcheck shell=bash
 # Assertions for the shell tests. Each prints its description. A failure also prints both values and ends the test.
+#
+# Any command that fails also ends the test, even in "$(...)", <(...) or a background function, whose status 'set -e'
+# alone would lose. Prefix a command that must fail with 'fails', and append '|| true' to one that may fail.
+set -Eeuo pipefail
+shopt -s inherit_errexit
+# A copy of standard error, because the caller of the failed command may have redirected it.
+exec {TEST_OUTPUT}>&2
+trap 'unexpected_error $?' ERR
+unexpected_error() {
+    local frame=0
+    # Clean-up runs with 'set +e'.
+    [[ $- = *e* ]] || return 0
+    {
+        printf 'FAILED: exit status %s from: %s\n' "$1" "$BASH_COMMAND"
+        while caller $((frame++)); do :; done
+    } >&"$TEST_OUTPUT"
+    # In a subshell, 'exit' would end only the subshell. The signal is not trapped, so bash cleans up and dies.
+    if [ "$BASHPID" != $$ ]; then kill -USR1 $$; fi
+    exit 1
+}
 
 # check DESCRIPTION EXPECTED ACTUAL
 check() {
+    # Inside a condition, bash runs no ERR trap, but $? still has the status of "$(...)".
+    [[ $? = 0 || -n $3 ]] || assertion_failed "$1" "$2" 'a command that failed without output'
     [ "$3" = "$2" ] || assertion_failed "$@"
     printf -- '- %s\n' "$1"
 }
@@ -20,8 +42,14 @@ wait_for() {
     done
 }
 assertion_failed() {
-    printf 'FAILED: %s\n  expected: %s\n  actual:   %s\n' "$1" "$2" "$3"
+    printf 'FAILED: %s\n  expected: %s\n  actual:   %s\n' "$1" "$2" "$3" >&"$TEST_OUTPUT"
+    # The ERR trap adds the line numbers, and ends the whole test. Only 'exit' works inside a condition.
+    false 'the assertion'
     exit 1
 }
+# fails COMMAND...: prints the output and the errors of COMMAND, which must fail.
+fails() { if "$@" 2>&1; then assertion_failed "$*" failure success; fi; }
 # succeeds COMMAND...: prints yes or no.
 succeeds() { if "$@" >/dev/null 2>&1; then echo yes; else echo no; fi; }
+# matching GREP_ARGUMENT...: like grep, but finding no line is not an error.
+matching() { grep "$@" || [ $? = 1 ]; }

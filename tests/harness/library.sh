@@ -7,10 +7,6 @@ for library in scripts/lib/{common,setup,server,cluster,build}.sh tests/conforma
 done
 PATH=$PATH:$HOME/.cargo/bin
 
-skip() {
-    say "SKIPPED: $1"
-    exit 77
-}
 # need PROGRAM [PACKAGE]: root installs a missing program from Debian. For other users, the test is skipped.
 need() {
     if have "$1"; then return; fi
