@@ -50,6 +50,7 @@ impl RecordState {
     }
 
     /// Whether the transition from this state to `next` is allowed. A finished record can only become a tombstone.
+    /// The purge of attempts that nobody reconciles is exempt.
     pub fn may_become(self, next: RecordState) -> bool {
         match self {
             // Pending to pending is a takeover, release or renewal of an attempt. Pending to abandoned is

@@ -66,7 +66,7 @@ impl<'a> Store<'a> {
         self.run_purge_step(|| Ok(self.numbers::<1>(OnPurge::BeginRound, &[])?[0]))
     }
 
-    /// Purges one batch from one table. Returns the number of records purged, or `None` if `round` has ended.
+    /// Purges one batch from one table. Returns the number of records purged, or `None` if no table is left to claim.
     pub fn purge(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
         self.run_purge_step(|| self.purge_as_owner(max_rows, round))
     }
@@ -179,8 +179,8 @@ impl<'a> Store<'a> {
         Ok(batch.purged)
     }
 
-    /// Purges one batch of the attempts that nobody reconciles, and returns their number. A round does this at the
-    /// start of the table, until they no longer fill a batch.
+    /// Purges one batch of the attempts that nobody reconciles, and returns their number. A round does this before
+    /// it scans the table, until they no longer fill a batch.
     fn purge_unfinished(&self, claimed: &Claimed, max_rows: i32) -> Result<i64> {
         let is_wanted = claimed.table.built_in.is_none()
             && claimed.progress.is_at_start()

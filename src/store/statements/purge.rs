@@ -1,5 +1,5 @@
-//! The statements of a purge. `idempotency_fate()` decides whether a record is kept, deleted or turned into a
-//! tombstone.
+//! The statements of a purge. `purge_step.sql` purges finished records. The SQL functions that the statements call are
+//! in `sql/maintenance`, where `purge_unfinished.sql` purges attempts that never finished.
 
 use crate::store::layout::{HISTORY, PROGRESS};
 use crate::store::statements::late::LateColumns;
@@ -201,7 +201,7 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     } else {
         String::new()
     };
-    // The history of an attempt is deleted with its record.
+    // The history of an attempt is deleted when its record is deleted or becomes a tombstone.
     let delete_history = match built_in {
         Some(_) => String::new(),
         None => format!(
@@ -236,8 +236,8 @@ pub fn step(table: &Purged, schema: &str, features: Features) -> Statement {
     }
 }
 
-/// The SQL condition that record `r` ended with the verdict `abandoned`, and not by `abandon_request`. This is an
-/// aggregate, because the planner may hash the whole history for an `EXISTS`.
+/// The SQL condition that record `r` ended with the verdict `abandoned`, and not by `abandon_request`: only a verdict
+/// has a note. This is an aggregate, because the planner may hash the whole history for an `EXISTS`.
 fn has_verdict_abandoned(table: &Purged, schema: &str) -> String {
     match table.built_in {
         Some(_) => "false".into(),
