@@ -10,10 +10,10 @@ trap 'rm -rf "$WORK"' EXIT
 
 tell() { echo && printf -- '-- %s\n' "$@"; }
 
-# run STATEMENT: prints the statement and its result, without the LOCATION line of an error. Sets RESULT to the result.
-run() {
+# show STATEMENT: prints the statement and its result, without the LOCATION line of an error. Sets RESULT to the result.
+show() {
     printf 'demo=# %s\n' "$1"
-    RESULT=$("${PSQL_SHOW[@]}" -c "$1" 2>&1 | grep -v '^LOCATION: ') || true
+    RESULT=$("${PSQL_SHOW[@]}" -c "$1" 2>&1 | grep -v '^LOCATION: ' || true)
     if [ -n "$RESULT" ]; then printf '%s\n' "$RESULT"; fi
 }
 
@@ -23,17 +23,17 @@ rows() { sed -e '1,/^-[-+]*$/d' -e '/^([0-9]* rows*)$/d' | sed -e 's/^ *//' -e '
 # shellcheck source=/dev/null
 . "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
 # The transcript shows the results, so a successful check prints nothing.
-expect() { [ "$2" = "$3" ] || assertion_failed "$@" >&2; }
+expect() { [ "$2" = "$3" ] || assertion_failed "$@"; }
 returns() { # STATEMENT ROWS
-    run "$1"
+    show "$1"
     expect "$1" "$2" "$(rows <<<"$RESULT")"
 }
 rejected() { # STATEMENT SQLSTATE MESSAGE
-    run "$1"
+    show "$1"
     expect "$1" "ERROR:  $2: $3" "$(head -n 1 <<<"$RESULT")"
 }
 does() { # STATEMENT, which must print nothing
-    run "$1"
+    show "$1"
     expect "$1" "" "$RESULT"
 }
 
@@ -87,7 +87,7 @@ in_a() { # STATEMENT: runs it in session A, and sets RESULT.
 }
 in_a "BEGIN;"
 in_a "$CALL"
-expect "A: $CALL" '{"balance": 40}' "$(rows <<<"$RESULT" | head -n 1)"
+expect "A: $CALL" '{"balance": 40}' "$(rows <<<"$RESULT")"
 
 tell "Session B sends the same request. It waits, because A's transaction holds the key."
 printf 'B: demo=# %s\n' "$CALL"
@@ -98,7 +98,7 @@ wait_for 1 "$PSQL" -X -A -t -c "$WAITING"
 
 tell "A commits the debit together with its key. B then returns the response that A stored."
 in_a "COMMIT;"
-wait "$B" || true
+wait "$B"
 sed 's/^/B: /' "$WORK/b" | grep -v '^B: $'
 expect "B: $CALL" '{"balance": 40}' "$(rows <"$WORK/b")"
 printf '\\q\n' >&3

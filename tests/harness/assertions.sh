@@ -3,22 +3,18 @@
 #
 # Any command that fails also ends the test, even in "$(...)", <(...) or a background function, whose status 'set -e'
 # alone would lose. Prefix a command that must fail with 'fails', and append '|| true' to one that may fail.
+# 'make demo' uses this file, also with the bash 3.2 of macOS.
 set -Eeuo pipefail
-shopt -s inherit_errexit
-# A copy of standard error, because the caller of the failed command may have redirected it.
-exec {TEST_OUTPUT}>&2
-trap 'unexpected_error $?' ERR
-unexpected_error() {
+# Failures are reported on a copy of standard error, which the caller of the failed command may have redirected.
+exec 19>&2
+trap 'end_test $?' ERR
+end_test() {
     local frame=0
-    # Clean-up runs with 'set +e'.
-    [[ $- = *e* ]] || return 0
-    {
-        printf 'FAILED: exit status %s from: %s\n' "$1" "$BASH_COMMAND"
-        while caller $((frame++)); do :; done
-    } >&"$TEST_OUTPUT"
+    printf 'The test ends with status %s from: %s\n' "$1" "$BASH_COMMAND" >&19
+    while caller $((frame++)); do :; done >&19
     # In a subshell, 'exit' would end only the subshell. The signal is not trapped, so bash cleans up and dies.
-    if [ "$BASHPID" != $$ ]; then kill -USR1 $$; fi
-    exit 1
+    if [ "${BASHPID:-$$}" != $$ ]; then kill -USR1 $$; fi
+    exit "$1"
 }
 
 # check DESCRIPTION EXPECTED ACTUAL
@@ -42,9 +38,9 @@ wait_for() {
     done
 }
 assertion_failed() {
-    printf 'FAILED: %s\n  expected: %s\n  actual:   %s\n' "$1" "$2" "$3" >&"$TEST_OUTPUT"
+    printf 'FAILED: %s\n  expected: %s\n  actual:   %s\n' "$1" "$2" "$3" >&19
     # The ERR trap adds the line numbers, and ends the whole test. Only 'exit' works inside a condition.
-    false 'the assertion'
+    false 'a failed assertion'
     exit 1
 }
 # fails COMMAND...: prints the output and the errors of COMMAND, which must fail.

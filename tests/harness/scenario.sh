@@ -1,10 +1,12 @@
 # shellcheck shell=bash
 # The start of every shell test: the assertions, the functions for servers, and the temporary directory WORK.
 # Tests run in the project's root. Use on_exit for clean-up, because a trap would replace that of common.sh.
-. scripts/lib/common.sh
-. scripts/lib/cluster.sh
-. tests/harness/assertions.sh
-WORK=$(mktemp -d)
+# shellcheck source=scripts/lib/common.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
+. "$ROOT/scripts/lib/cluster.sh"
+. "$ROOT/tests/harness/assertions.sh"
+# The path is short enough for a socket.
+WORK=$(mktemp -d /tmp/idem.XXXXXX)
 on_exit rm -rf "$WORK"
 
 # run PSQL_ARGUMENT...: runs psql in PGDATABASE, and fails at the first error. Unlike 'sql', it prints errors and

@@ -4,16 +4,8 @@
 #
 # promote.sh DATABASE ACCOUNT stops the standby first, terminates a debit on a new account while its commit waits, and
 # fails if the retry is acknowledged. After the promotion that debit must run again, exactly once.
-set -euo pipefail
+. tests/harness/scenario.sh
 : "${HARNESS_CLUSTER:?is set by the harness}"
-HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-for library in common cluster; do
-    # shellcheck source=/dev/null
-    . "$HERE/../../scripts/lib/$library.sh"
-done
-# shellcheck source=/dev/null
-. "$HERE/../harness/assertions.sh"
-: "${CLIENT_BIN:?}" "${PSQL:?}"
 
 # The data and WAL directories may be symbolic links to separate file systems.
 data=$(realpath "$CLUSTER/data")
@@ -30,7 +22,7 @@ on_standby() {
     as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_ctl" --pgdata "$standby" "$@" \
         >>"$CLUSTER/pg_ctl.log" 2>&1 </dev/null
 }
-await() { wait_for t ask -c "$1" >&2; }
+await() { wait_for t ask -c "$1"; }
 give_up() {
     [ -e "$standby" ] || return 0
     on_standby stop -m immediate || true
@@ -40,14 +32,14 @@ give_up() {
 on_exit give_up
 
 retry_unreplicated_debit() {
-    local first retry waiting="FROM pg_stat_activity WHERE application_name = 'unreplicated' AND wait_event = 'SyncRep'"
-    PGAPPNAME=unreplicated ask -c "$debit" >&2 &
+    local first waiting="FROM pg_stat_activity WHERE application_name = 'unreplicated' AND wait_event = 'SyncRep'"
+    PGAPPNAME=unreplicated ask -c "$debit" >&2 || true &
     first=$!
     await "SELECT count(*) = 1 $waiting"
     ask -c "SELECT pg_terminate_backend(pid, 10000) $waiting" >/dev/null
-    wait "$first" || true
-    retry=$(ask -c 'SET idempotency.wait_timeout = 0' -c "$debit" 2>&1) || true
-    [[ $retry = *'waiting for synchronous replication'* ]] || die "the retry of an unreplicated debit returned: $retry"
+    wait "$first"
+    check_match 'the retry of an unreplicated debit is rejected' 'waiting for synchronous replication' \
+        "$(fails ask -c 'SET idempotency.wait_timeout = 0' -c "$debit")"
 }
 
 # The server may still be recovering from the previous fault.
@@ -84,6 +76,5 @@ cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" -o '-c hot_standby=off'
 cluster_ctl promote -w -t 60
 if [ -n "$account" ]; then
     await 'SELECT true'
-    result=$(ask -c "$debit")
-    [ "$result" = 'f|{"balance": 900}' ] || die "after the failover the debit returned: $result"
+    check 'after the failover, the lost debit runs again' 'f|{"balance": 900}' "$(ask -c "$debit")"
 fi

@@ -67,4 +67,31 @@ def test_wait_for(sh):
               third() { echo >>"$OUT/calls"; [ "$(wc -l <"$OUT/calls")" -ge 3 ] && echo ready; }
               wait_for ready third; wc -l <"$OUT/calls"
               TEST_TIMEOUT=0 wait_for never third; echo continued"""
-    assert sh.attempt(code) == (1, "3\nFAILED: timed out waiting for: third\n  expected: never\n  actual:   ready\n")
+    status, output = sh.attempt(code)
+    assert status == 1 and "continued" not in output
+    assert output.startswith("3\nFAILED: timed out waiting for: third\n  expected: never\n  actual:   ready\n")
+
+
+@pytest.mark.parametrize(
+    ("code", "passes"),
+    [
+        ('check label "" "$(broken)"', False),
+        ('check label "" "$(broken 2>/dev/null | sort)$(true)"', False),
+        ('check_match label row "$(broken; echo row)"', False),
+        ('if check label "" "$(broken)"; then :; fi', False),
+        ("diff /dev/null <(broken)", False),
+        ("broken & wait", False),
+        ("check label 1 2 & wait", False),
+        ('check label row "$(fails echo row)"', False),
+        ('check label "" "$(matching row no_such_file)"', False),
+        ('check label "" "$(matching row /dev/null)"', True),
+        ('check label "" "$(fails broken)"', True),
+        ("broken || true & wait", True),
+    ],
+)
+def test_only_an_unexpected_error_ends_a_script(sh, code, passes):
+    """The clean-up runs in either case, even if one of its steps fails."""
+    start = ". tests/harness/scenario.sh; broken() { false; }; on_exit echo cleaned; on_exit broken"
+    status, output = sh.attempt(f"{start}\n{code}\necho continued")
+    assert (status == 0, "continued" in output) == (passes, passes)
+    assert "cleaned" in output
