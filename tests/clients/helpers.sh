@@ -10,16 +10,12 @@ HERE=$(cd "$(dirname "$0")" && pwd -P)
 CLIENTS=$(dirname "$HERE")
 # common.sh unsets PGHOST and the other connection variables unless HARNESS_CLUSTER is set.
 export HARNESS_CLUSTER=${HARNESS_CLUSTER:-$PGHOST} PSQL=${PSQL:-psql}
-for library in common setup distribution cluster; do
-    # shellcheck source=/dev/null
-    . "$CLIENTS/../../scripts/lib/$library.sh"
-done
-# shellcheck source=/dev/null
-. "$CLIENTS/../harness/assertions.sh"
+# shellcheck source=tests/harness/scenario.sh
+. "$CLIENTS/../harness/scenario.sh"
+. "$ROOT/scripts/lib/setup.sh"
+. "$ROOT/scripts/lib/distribution.sh"
 CLIENTS_CACHE=${CLIENTS_CACHE:-$TARGET/clients/$(basename "$HERE")}
 mkdir -p "$CLIENTS_CACHE"
-WORK=$(mktemp -d /tmp/idem.XXXXXX)
-on_exit rm -rf "$WORK"
 
 # POOL is a command prefix. With POOLED=1, it connects the client program through PgBouncer.
 POOL=()
@@ -27,11 +23,6 @@ if [ "${POOLED:-}" = 1 ]; then
     POOL=("$CLIENTS/pgbouncer/pooled")
     "${POOL[@]}" true || exit # If PgBouncer is unavailable, this prints the reason.
 fi
-
-skip() {
-    say "SKIPPED: $1"
-    exit 77
-}
 
 # need ITEM=PACKAGE...: requires each ITEM, a program or an absolute path. If one is missing, installs the Debian
 # PACKAGE that provides it, or skips the test.

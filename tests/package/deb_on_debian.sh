@@ -1,22 +1,14 @@
 #!/usr/bin/env bash
 # Installs the Debian package on a minimal Debian system that has this PostgreSQL version. apt must install the server
 # as a dependency, a debit and its retry must work, and an open session must survive reinstalling the package.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-# shellcheck source=/dev/null
-. "$ROOT/scripts/lib/debian.sh"
+. tests/package/helpers.sh
+. scripts/lib/debian.sh
 declare -A SUITE=([15]=bookworm [17]=trixie)
 suite=${SUITE[$MAJOR]:-}
-if [ -z "$suite" ]; then
-    echo "SKIPPED: no release of Debian has PostgreSQL $MAJOR"
-    exit 77
-elif ! can_enter_trees; then
-    echo 'SKIPPED: only root can make a bare Debian, and where mounts are allowed'
-    exit 77
-fi
+[ -n "$suite" ] || skip "no release of Debian has PostgreSQL $MAJOR"
+can_enter_trees || skip 'a bare Debian needs root, and permission to mount file systems'
 
-in_source deb
+run_make deb
 tree=$BARE/package-$suite
 debian_tree "$suite" "$tree"
 on_exit rm -rf --one-file-system "$tree"
@@ -29,7 +21,7 @@ apt-get update -q
 apt-get install -y -q --no-install-recommends /root/postgresql-$MAJOR-idempotency_*.deb
 pg_ctlcluster $MAJOR main start -o '-c listen_addresses='
 psql() { runuser -u postgres -- psql -X -q -A -t -v ON_ERROR_STOP=1 "\$@"; }
-psql -c 'CREATE EXTENSION idempotency' -c "$JOB" >/root/answer
+psql -c 'CREATE EXTENSION idempotency' -c "$DEBIT_AND_RETRY" >/root/answer
 coproc SESSION { psql; }
 echo "SELECT debit_once(1, 'before', 100);" >&\${SESSION[1]}
 read -r -t 60 -u \${SESSION[0]} before
@@ -42,6 +34,6 @@ psql -c "SELECT count(*) FROM pg_available_extensions WHERE name = 'idempotency'
 pg_ctlcluster $MAJOR main stop -m immediate
 EOF
 inside "$tree" root 'bash /root/try'
-check "on $suite" "$EXPECTED" "$(cat "$tree/root/answer")"
-check 'a session while the package is replaced' '{"balance": 800} {"balance": 700}' "$(cat "$tree/root/session")"
-check 'removed' 0 "$(cat "$tree/root/removed")"
+check "the package works on $suite" "$DEBITED_ONCE" "$(cat "$tree/root/answer")"
+check 'an open session debits before and after a reinstallation' '{"balance": 800} {"balance": 700}' "$(cat "$tree/root/session")"
+check 'removing the package makes the extension unavailable' 0 "$(cat "$tree/root/removed")"

@@ -2,33 +2,34 @@
 # Replaces a running server's library with a new file, as 'make install', dpkg, 'install' and 'cp --remove-destination'
 # do. Existing sessions keep the old library, and new sessions load the new one. With shared_preload_libraries, all
 # sessions use the old one until a restart. Overwriting the file in place with 'cp' crashes the server.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
+. tests/package/helpers.sh
 library=$("$PG_CONFIG" --pkglibdir)/idempotency.so
-in_source install
+run_make install
 cp "$library" "$WORK/release.so"
 
-# begin KEY opens a persistent session. ask STATEMENT runs a statement in it, and prints the result.
-begin() {
-    coproc SESSION { sql 2>&1; }
-    # The first call loads the library.
-    ask "SELECT debit_once(1, '$1', 1) IS NOT NULL" >/dev/null
+start_server() {
+    cluster_start "$PG_CONFIG" "$@"
+    sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
 }
-ask() {
+DEBIT="SELECT state FROM debit_request(1, gen_random_uuid()::text, 1)"
+# Opens a persistent session, whose first call loads the library. The last scenario crashes it.
+open_session() {
+    coproc SESSION { run || true; }
+    check 'a new session can debit' completed "$(in_session "$DEBIT")"
+}
+in_session() {
     local line
     echo "$1;" >&"${SESSION[1]}"
-    IFS= read -r -t 60 -u "${SESSION[0]}" line || line='no answer'
-    printf '%s\n' "$line"
+    read -r -t 60 -u "${SESSION[0]}" line && say "$line"
 }
-end() {
+close_session() {
     echo '\q' >&"${SESSION[1]}"
-    wait "$SESSION_PID" || true
+    wait
 }
-# loaded: prints 'new' if the session has mapped the installed library, or 'old' if its file has been replaced.
-loaded() {
+# Prints 'new' if the session has mapped the installed library, or 'old' if its file has been replaced.
+loaded_library() {
     local maps
-    maps=$(grep -F "$library" "/proc/$(ask 'SELECT pg_backend_pid()')/maps")
+    maps=$(grep -F "$library" "/proc/$(in_session 'SELECT pg_backend_pid()')/maps")
     if [[ $maps == *"(deleted)"* ]]; then echo old; else echo new; fi
 }
 
@@ -36,30 +37,30 @@ for preloaded in '' idempotency; do
     say "with shared_preload_libraries = '$preloaded'"
     # 'make install' skips unchanged files, so start with a different build.
     cp --remove-destination "$OTHER_BUILD" "$library"
-    cluster_start "$PG_CONFIG" "shared_preload_libraries = '$preloaded'"
-    sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
-    begin a
-    in_source install
-    check "after 'make install' a session has the library that it had" old "$(loaded)"
-    check '  and goes on' t "$(ask "SELECT debit_once(1, 'b', 1) IS NOT NULL")"
-    end
+    start_server "shared_preload_libraries = '$preloaded'"
+    open_session
+    run_make install
+    check 'an open session keeps its library after make install' old "$(loaded_library)"
+    check 'an open session can still debit' completed "$(in_session "$DEBIT")"
+    close_session
+
     cp --remove-destination "$OTHER_BUILD" "$library"
-    begin c
-    check 'a new session' "$(if [ -n "$preloaded" ]; then echo old; else echo new; fi)" "$(loaded)"
-    end
-    cluster_ctl restart -m fast -w
-    begin d
-    check 'and after a restart' new "$(loaded)"
-    end
+    if [ -n "$preloaded" ]; then expected=old; else expected=new; fi
+    open_session
+    check "a new session uses the $expected library" $expected "$(loaded_library)"
+    close_session
+
+    restart_server
+    open_session
+    check 'after a restart, a session uses the new library' new "$(loaded_library)"
+    close_session
     cluster_stop
 done
 
 # The debug build is larger, so overwriting it with the release truncates code that the session has mapped.
-cluster_start "$PG_CONFIG"
-sql -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000)'
-begin a
+# The session's next call crashes the server.
+start_server
+open_session
 cp "$WORK/release.so" "$library"
-say "  its session answers: $(ask "SELECT debit_once(1, 'b', 1) IS NOT NULL")"
-# Overwriting the library with cp crashes the server.
+in_session "$DEBIT" || true
 wait_for yes succeeds grep 'was terminated by signal' "$CLUSTER/server.log"
-cluster_stop

@@ -1,9 +1,6 @@
 #!/usr/bin/env bash
 # The files that the release workflow publishes build from HEAD, pass their tools' offline checks, and name the
 # repository. The 'typescript' tier packs and checks the npm package, so only its manifest is checked here.
-set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-# shellcheck source=/dev/null
 . tests/harness/assertions.sh
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 url=https://example.com/owner/name
@@ -12,8 +9,8 @@ package() { scripts/release/package.sh "$@" 2>&1; }
 unzipped() { python3 -c 'import sys, zipfile; print(zipfile.ZipFile(sys.argv[1]).read(sys.argv[2]).decode())' "$@"; }
 
 check_match 'the tag of another version is rejected' "the tag is v0.0.1, but Cargo.toml has version $version" \
-    "$(package pgxn v0.0.1 $url)"
-check_match 'a missing URL is rejected' "not a repository's URL" "$(package pgxn "v$version" '')"
+    "$(fails package pgxn v0.0.1 $url)"
+check_match 'a missing URL is rejected' "not a repository's URL" "$(fails package pgxn "v$version" '')"
 
 workflow=.github/workflows/release.yml
 check "package.sh checks with the twine of the workflow's PyPI action" \
@@ -34,9 +31,9 @@ unpublished() (
 check 'a new version is accepted' accepted "$(unpublished pypi.org 404)"
 for host in pypi.org crates.io api.pgxn.org; do
     check_match "a version that $host has is rejected" "already published: https://$host/[^[:space:]]*$" \
-        "$(unpublished $host 200)"
+        "$(fails unpublished $host 200)"
 done
-check_match "a registry's failure is not taken for a new version" 'returned status 503$' "$(unpublished crates.io 503)"
+check_match "a registry's failure is not taken for a new version" 'returned status 503$' "$(fails unpublished crates.io 503)"
 
 # In the test workflow's container, another user owns the checkout.
 for name in python rust pgxn; do GIT_TEST_ASSUME_DIFFERENT_OWNER=1 package $name "v$version" $url; done

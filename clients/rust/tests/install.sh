@@ -43,8 +43,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 RUST
 
-# check SCHEMA SOURCE: the versions and features are those of the workspace, so that only the crate is compiled again.
-check() {
+# run_shop SCHEMA SOURCE: the versions and features are those of the workspace, so that only the crate is compiled again.
+run_shop() {
     cp "$root/clients/rust/Cargo.lock" .
     cat >Cargo.toml <<TOML
 [package]
@@ -67,5 +67,5 @@ incremental = false
 TOML
     cargo run --quiet -- "$1"
 }
-check from_package "path = \"$work/packaged\""
-check from_git "git = \"file://$work/origin\""
+run_shop from_package "path = \"$work/packaged\""
+run_shop from_git "git = \"file://$work/origin\""
