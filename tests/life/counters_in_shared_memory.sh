@@ -2,114 +2,109 @@
 # Call counters are shared by all sessions, kept per database, and reset by a crash or restart. They require preloading
 # the library before PostgreSQL 17, and work with it on every version. A flood of new operation names does not evict
 # existing counters, and a lack of shared memory never fails a call.
-set -euo pipefail
-BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
-PSQL=${PSQL:-$BIN/psql}
-if [ -z "${HARNESS_CLUSTER:-}" ]; then
-    echo 'SKIPPED: no cluster of the harness to restart'
-    exit 77
-fi
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
-run() { "$PSQL" -X -q -A -t -F ' ' -v ON_ERROR_STOP=1 -d counted "$@" 2>&1; }
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-totals() { # OPERATION: prints its executed, replayed, waited and in-progress counters.
-    run -c "SELECT executed_total, replayed_total, waited_total, in_progress_total FROM idempotency_metrics WHERE operation = '$1'"
-}
-why() { run -c "SELECT DISTINCT COALESCE(not_counted_because, 'counted') FROM idempotency_metrics"; }
-restart() {
-    cluster_ctl restart -m fast -w -t 60
-}
-version=$("$PSQL" -X -q -A -t -d postgres -c 'SHOW server_version_num')
-for name in counted other; do
-    "$PSQL" -X -q -d postgres -c "CREATE DATABASE $name TEMPLATE template0"
-    "$PSQL" -X -q -d "$name" -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000000)'
+. tests/harness/scenario.sh
+COUNTERS="SELECT format('executed=%s replayed=%s waited=%s in_progress=%s',
+    executed_total, replayed_total, waited_total, in_progress_total) FROM idempotency_metrics"
+REASON='SELECT DISTINCT not_counted_because FROM idempotency_metrics'
+counters() { run -c "$COUNTERS WHERE operation = '$1'"; }
+for database in other counted; do
+    new_database $database
+    run -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account VALUES (1, 1000000)'
 done
-run -c "SELECT debit_once(1, 'first', 1)" >/dev/null
 
-if [ "$version" -lt 170000 ]; then
-    check_match 'not preloaded: nothing is counted, and the view says why' 'shared_preload_libraries' "$(why)"
-    check_match '  the counters are absent, not zero' '^   $' "$(totals debit:v1)"
+run -c "SELECT FROM debit_once(1, 'first', 1)"
+if [ "$MAJOR" -lt 17 ]; then
+    check_match 'without preloading, the view reports why nothing is counted' shared_preload_libraries "$(run -c "$REASON")"
+    check 'without preloading, the counters are NULL' 'executed= replayed= waited= in_progress=' "$(counters debit:v1)"
 else
-    check_match 'not preloaded: counted all the same' '^1 0 0 0$' "$(totals debit:v1)"
+    check 'a call is counted without preloading' 'executed=1 replayed=0 waited=0 in_progress=0' "$(counters debit:v1)"
+
     # Simulates a lack of shared memory by making the directory for its mmap files read-only.
-    "$PSQL" -X -q -d postgres -c "ALTER SYSTEM SET dynamic_shared_memory_type = 'mmap'"
-    restart
+    run -c "ALTER SYSTEM SET dynamic_shared_memory_type = 'mmap'"
+    restart_server fast
     chmod 500 "$CLUSTER/data/pg_dynshmem"
-    check_match 'without memory to spare: the call is made' 'balance' "$(run -c "SELECT debit_once(1, 'no memory', 1)")"
-    check_match '  and what it did stays' '^2$' "$(run -c 'SELECT count(*) FROM request_result')"
-    check_match '  and the view says why nothing is counted' 'no shared memory' "$(run -c "SELECT debit_once(1, 'no memory', 1)" -c "SELECT DISTINCT not_counted_because FROM idempotency_metrics")"
-    check_match '  a session that got none is counted again when the shortage is over' '^1 0 0 0$' "$(run -c "SELECT debit_once(1, 'short', 1)" \
-        -c "\\! chmod 700 '$CLUSTER/data/pg_dynshmem'" -c 'SELECT pg_sleep(1.1)' -c "SELECT debit_once(1, 'over', 1)" \
-        -c "SELECT executed_total, replayed_total, waited_total, in_progress_total FROM idempotency_metrics WHERE operation = 'debit:v1'" | tail -n 1)"
-    "$PSQL" -X -q -d postgres -c 'ALTER SYSTEM RESET dynamic_shared_memory_type'
+    check 'without shared memory, a debit succeeds' '{"balance": 999998}' "$(sql -c "SELECT debit_once(1, 'second', 1)")"
+    check 'without shared memory, the second record is stored' 2 "$(run -c 'SELECT count(*) FROM request_result')"
+    check_match 'the view reports the lack of shared memory' 'no shared memory' \
+        "$(sql -c "SELECT debit_once(1, 'second', 1)" -c "$REASON")"
+    check 'a session resumes counting a second after the shortage' 'executed=1 replayed=0 waited=0 in_progress=0' "$(sql <<SQL
+SELECT FROM debit_once(1, 'during the shortage', 1);
+\\! chmod 700 '$CLUSTER/data/pg_dynshmem'
+SELECT FROM pg_sleep(1.1);
+SELECT FROM debit_once(1, 'after the shortage', 1);
+$COUNTERS WHERE operation = 'debit:v1';
+SQL
+    )"
+    run -c 'ALTER SYSTEM RESET dynamic_shared_memory_type'
 fi
 
-"$PSQL" -X -q -d postgres -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
-restart
-check_match 'preloaded, after a restart: counted from zero' '^0 0 0 0$' "$(totals debit:v1)"
+run -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
+restart_server fast
+check 'a restart resets the counters' 'executed=0 replayed=0 waited=0 in_progress=0' "$(counters debit:v1)"
 
-# Concurrent sessions in two databases: no count is lost or attributed to the wrong database.
-sessions=()
+# Four sessions make 500 first calls and 500 retries each, while a fifth uses the other database.
 for session in 1 2 3 4; do
-    run -c "SELECT count(debit_once(1, '$session ' || n % 500, 1)) FROM generate_series(1, 1000) AS n" >/dev/null &
-    sessions+=("$!")
+    sql -c "SELECT count(debit_once(1, '$session ' || n % 500, 1)) FROM generate_series(1, 1000) AS n" >/dev/null &
 done
-"$PSQL" -X -q -d other -c "SELECT count(debit_once(1, n::text, 1)) FROM generate_series(1, 10) AS n" >/dev/null
-for session in "${sessions[@]}"; do wait "$session"; done
-check_match 'four sessions of 500 calls and 500 retries' '^2000 2000 0 0$' "$(totals debit:v1)"
+sql -d other -c 'SELECT count(debit_once(1, n::text, 1)) FROM generate_series(1, 10) AS n' >/dev/null
+wait
+check 'every concurrent call is counted in its own database' 'executed=2000 replayed=2000 waited=0 in_progress=0' \
+    "$(counters debit:v1)"
 
-# Calls for a key that another session holds, on both access paths.
-coproc HOLDER { "$PSQL" -X -q -A -t -d counted 2>&1; }
-hold() { # STATEMENT...
-    printf '%s\n' "$@" '\echo @' >&"${HOLDER[1]}"
-    while read -r line <&"${HOLDER[0]}" && [ "$line" != @ ]; do :; done
-}
-waited=0 late=0
+# On each access path, three calls use a key that an open transaction holds. Two of them fail with 55P03 (in progress).
+coproc HOLDER { sql >/dev/null; }
+waited=0 in_progress=0
+check_wait_counters() { check_match "$1" " waited=$waited in_progress=$in_progress\$" "$(counters accept:v1)"; }
 for access in auto spi; do
+    accept="SELECT FROM accept_message('s', '$access')"
     set_access="SET idempotency.table_access = $access"
-    hold 'BEGIN;' "SELECT accept_message('s', '$access');"
-    run -c "$set_access" -c "SELECT accept_message('s', '$access')" >/dev/null &
+    say "BEGIN; $accept; SET LOCAL application_name = holder;" >&"${HOLDER[1]}"
+    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'holder'"
+
+    run -c "$set_access" -c "$accept" &
     wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"
     waited=$((waited + 1))
-    check_match "$access: a call that waits is counted while it waits" "^[0-9]+ [0-9]+ $waited $late\$" "$(totals accept:v1)"
-    late=$((late + 1))
-    run -c "$set_access" -c 'SET idempotency.wait_timeout = 0' -c "SELECT accept_message('s', '$access')" >/dev/null || true
-    check_match "$access: one that would not wait" "^[0-9]+ [0-9]+ $waited $late\$" "$(totals accept:v1)"
-    waited=$((waited + 1)) late=$((late + 1))
-    run -c "$set_access" -c "SET idempotency.wait_timeout = '1s'" -c "SELECT accept_message('s', '$access')" >/dev/null || true
-    check_match "$access: one that waited too long" "^[0-9]+ [0-9]+ $waited $late\$" "$(totals accept:v1)"
-    hold 'ROLLBACK;'
-    wait "$!"
+    check_wait_counters "$access: a call is counted while it waits"
+
+    check "$access: a call that may not wait is rejected" 55P03 \
+        "$(sqlstate_of run -c "$set_access" -c 'SET idempotency.wait_timeout = 0' -c "$accept")"
+    in_progress=$((in_progress + 1))
+    check_wait_counters "$access: a call that may not wait counts only as in progress"
+
+    check "$access: a call that times out is rejected" 55P03 \
+        "$(sqlstate_of run -c "$set_access" -c "SET idempotency.wait_timeout = '1s'" -c "$accept")"
+    waited=$((waited + 1)) in_progress=$((in_progress + 1))
+    check_wait_counters "$access: a call that times out counts as waited and in progress"
+
+    say 'ROLLBACK;' >&"${HOLDER[1]}"
+    wait $!
 done
-check_match 'both have performed it when the holder rolled back' '^4 0 4 4$' "$(totals accept:v1)"
-printf '%s\n' '\q' >&"${HOLDER[1]}"
+say '\q' >&"${HOLDER[1]}"
+check 'both rolled-back calls and both waiting calls count as executed' 'executed=4 replayed=0 waited=4 in_progress=4' \
+    "$(counters accept:v1)"
 
-# A client uses more operation names than there are counter slots.
-made_up="SELECT count(r.state) FROM generate_series(1, 1200) AS n, run_sql_once('s', 'made-up-' || n || ':v1', 'k', '1', 'SELECT 1') AS r"
-check_match 'a client makes 1200 operations up' '^1200$' "$(run -c "$made_up")"
-check_match 'those that found no slot are counted together' '^2[0-9][0-9]$' "$(run -c "SELECT executed_total FROM idempotency_metrics WHERE operation = '(others)'")"
-check_match 'none is lost, and those with a slot keep it' '^1200 2000$' "$(run -c "SELECT sum(executed_total) FILTER (WHERE operation ~ '^(made-up|.others)'), sum(executed_total) FILTER (WHERE operation = 'debit:v1') FROM idempotency_metrics")"
-run -c "SELECT debit_once(1, 'after', 1)" >/dev/null
-check_match 'a session that begins then counts in the same slots' '^2001 2000 0 0$' "$(totals debit:v1)"
+# A client uses 1200 operation names, over 200 more than there are free counter slots.
+executed() { run -c "SELECT sum(executed_total) FROM idempotency_metrics WHERE $1"; }
+check 'every call of the flood succeeds' 1200 "$(run -c "SELECT count(r.state)
+    FROM generate_series(1, 1200) AS n, run_sql_once('s', 'flood-' || n || ':v1', 'k', '1', 'SELECT 1') AS r")"
+check_match 'operations without a slot are counted as (others)' '^2[0-9][0-9]$' "$(executed "operation = '(others)'")"
+check 'every call of the flood is counted' 1200 "$(executed "operation LIKE 'flood-%' OR operation = '(others)'")"
+check 'an earlier operation keeps its count' 2000 "$(executed "operation = 'debit:v1'")"
+run -c "SELECT FROM debit_once(1, 'after the flood', 1)"
+check 'a new session counts in the existing slot' 'executed=2001 replayed=2000 waited=0 in_progress=0' "$(counters debit:v1)"
+check 'the other database has no row for (others)' '' "$(PGDATABASE=other counters '(others)')"
+run -c 'DROP DATABASE other' -c "SELECT FROM run_sql_once('s', 'reclaimed:v1', 'k', '1', 'SELECT 1')"
+check 'the slot of a dropped database is reused' 'executed=1 replayed=0 waited=0 in_progress=0' "$(counters reclaimed:v1)"
 
-check_match '(others) excludes other databases' '^0$' "$(run -d other -c "SELECT count(*) FROM idempotency_metrics WHERE operation = '(others)'")"
-run -c 'DROP DATABASE other' -c "SELECT run_sql_once('s', 'reclaimed:v1', 'k', '1', 'SELECT 1')" >/dev/null
-check_match 'the slot of a dropped database is reused' '^1 0 0 0$' "$(totals reclaimed:v1)"
-
-# Killing a backend causes crash recovery, which resets the counters.
-"$PSQL" -X -q -A -t -d counted -c "SELECT debit_once(1, 'victim', 1)" -c 'SELECT pg_sleep(600)' >/dev/null 2>&1 &
-sleeper="FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-wait_for 1 run -c "SELECT count(*) $sleeper"
-pid=$(run -c "SELECT pid $sleeper")
-kill -9 "$pid"
-wait "$!" || true
+# Killing a backend after its debit causes crash recovery. The debit is then retried.
+run -c "SELECT debit_once(1, 'victim', 1)" -c 'SELECT pg_sleep(600)' >/dev/null || true &
+sleeping="pg_stat_activity WHERE wait_event = 'PgSleep'"
+wait_for 1 run -c "SELECT count(*) FROM $sleeping"
+victim=$(run -c "SELECT pid FROM $sleeping")
+kill -KILL "$victim"
+wait $!
 # The postmaster accepts connections until it has reaped the process.
-wait_for no succeeds kill -0 "$pid"
+wait_for no succeeds kill -0 "$victim"
 wait_for 1 run -c 'SELECT 1'
-check_match 'after a crash: counted from zero, and calls are made' '^0 1 0 0$' "$(run -c "SELECT debit_once(1, 'victim', 1)" >/dev/null; totals debit:v1)"
-"$PSQL" -X -q -d postgres -c 'ALTER SYSTEM RESET shared_preload_libraries'
-echo ok
+run -c "SELECT FROM debit_once(1, 'victim', 1)"
+check 'after a crash, only the retry is counted' 'executed=0 replayed=1 waited=0 in_progress=0' "$(counters debit:v1)"

@@ -2,72 +2,56 @@
 # A database owner who is not a superuser installs, uses, dumps and restores the extension. This covers plain-text,
 # custom-format and two-step parallel restores. Grants, contracts and records are restored, every retry is a replay, and
 # no effect runs again.
-set -euo pipefail
-BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
-PSQL=${PSQL:-$BIN/psql}
-WORK=$(mktemp -d)
-trap 'rm -rf "$WORK"' EXIT
-run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 "$@"; }
-as_owner() { PGUSER=idempotency_test_bank "$@"; }
-as_app() { PGUSER=idempotency_test_app run "$@"; }
-step() { printf '%s\n' "- $*"; }
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-
-run -d postgres <<'SQL'
-CREATE ROLE idempotency_test_bank LOGIN CREATEDB;
-CREATE ROLE idempotency_test_app LOGIN;
-CREATE ROLE idempotency_test_clerk LOGIN;
-CREATE ROLE idempotency_test_gone;
-SQL
-as_owner run -d postgres -c 'CREATE DATABASE bank TEMPLATE template0'
-as_owner run -d bank <<'SQL' >/dev/null
+. tests/harness/scenario.sh
+run -c 'CREATE ROLE bank_owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE clerk LOGIN; CREATE ROLE dropped'
+as_owner() { PGUSER=bank_owner "$@"; }
+new_database original bank_owner
+as_owner sql >/dev/null <<'SQL'
 CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
-GRANT USAGE ON SCHEMA bank TO idempotency_test_app, idempotency_test_clerk;
+GRANT USAGE ON SCHEMA bank TO app, clerk;
 INSERT INTO bank.account SELECT n, 1000 FROM generate_series(1, 50) AS n;
-SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'),
-       bank.grant_idempotency('idempotency_test_clerk', 'use', scope_setting => 'app.tenant_id'),
-       bank.grant_idempotency('idempotency_test_clerk', 'read', scopes => '{a,"b c"}');
+SELECT bank.grant_idempotency('app', 'use', scopes => '{*}'),
+       bank.grant_idempotency('clerk', 'use', scope_setting => 'app.tenant_id'),
+       bank.grant_idempotency('clerk', 'read', scopes => '{a,"b c"}');
 SELECT bank.define_operation('pay:v1', save_refusals => true, ignored_paths => '{/at}'),
        bank.define_operation('debit:v1', retention => '90 days');
 SELECT bank.alter_operation('pay:v1', max_request_bytes => 4096);
-GRANT SELECT ON bank.account TO idempotency_test_clerk;
+GRANT SELECT ON bank.account TO clerk;
 CREATE TABLE bank.effect (n bigint GENERATED ALWAYS AS IDENTITY);
-GRANT INSERT, SELECT ON bank.effect TO idempotency_test_app;
-INSERT INTO bank.idempotency_grant VALUES ('idempotency_test_gone', 'use', '{*}');
+GRANT INSERT, SELECT ON bank.effect TO app;
+CREATE FUNCTION bank.decline() RETURNS int LANGUAGE plpgsql AS $$ BEGIN RAISE 'declined'; END $$;
+INSERT INTO bank.idempotency_grant VALUES ('dropped', 'use', '{*}');
 SQL
-run -d postgres -c 'DROP ROLE idempotency_test_gone'
+run -c 'DROP ROLE dropped'
 # The next grant deletes the dropped role's row from idempotency_grant.
-as_owner run -d bank -c "SELECT bank.grant_idempotency('idempotency_test_clerk', 'read', scopes => '{a,\"b c\"}')" >/dev/null
-# Calls that store each kind of record. Running them again must replay the results and change nothing.
-cat >"$WORK/calls.sql" <<'SQL'
+as_owner run -c "SELECT FROM bank.grant_idempotency('clerk', 'read', scopes => '{a,\"b c\"}')"
+
+# Makes calls that store each kind of record, and prints their responses.
+make_calls() {
+    PGUSER=app sql <<'SQL'
 SELECT string_agg(bank.debit_once(n, 'key ' || n, n)::text, ',' ORDER BY n) FROM generate_series(1, 50) AS n;
-SELECT count(bank.consume_once('s', lpad(n::text, 32, '0')::uuid, n, 5, '{"a": 1}')) FROM generate_series(1, 50) AS n;
+SELECT 'consumed=' || count(bank.consume_once('s', lpad(n::text, 32, '0')::uuid, n, 5, '{"a": 1}'))
+  FROM generate_series(1, 50) AS n;
 SELECT string_agg(concat_ws(' ', r.state, r.response, r.sqlstate), ',' ORDER BY n)
-  FROM generate_series(1, 20) AS n, bank.run_sql_once('t' || n, 'pay:v1', 'k', jsonb_build_object('n', n, 'at', clock_timestamp()),
-       'INSERT INTO bank.effect DEFAULT VALUES RETURNING n') AS r;
-SELECT state, sqlstate, message FROM bank.run_sql_once('t', 'pay:v1', 'refused', '{}', 'SELECT 1 / ($1->>''zero'')::int FROM bank.effect WHERE false');
+  FROM generate_series(1, 20) AS n,
+       bank.run_sql_once('t' || n, 'pay:v1', 'k', jsonb_build_object('n', n, 'at', clock_timestamp()),
+           'INSERT INTO bank.effect DEFAULT VALUES RETURNING n') AS r;
+SELECT state, sqlstate, message FROM bank.run_sql_once('t', 'pay:v1', 'no rows', '{}', 'SELECT 1 WHERE false');
+SELECT state, sqlstate, message FROM bank.run_sql_once('t', 'pay:v1', 'refused', '{}', 'SELECT bank.decline()');
 SELECT state FROM bank.abandon_request('t', 'pay:v1', 'abandoned');
 SELECT state FROM bank.abandon_request('1', 'debit:v1', 'abandoned');
 SELECT count(bank.accept_message('s', 'm-' || n, to_jsonb(n))) FROM generate_series(1, 50) AS n;
 SELECT state FROM bank.abandon_request('s', 'accept:v1', 'given up');
 SELECT count(bank.accept_position('s', 'log/' || n, n)) FROM generate_series(1, 5) AS n;
 SQL
-as_app -d bank -f "$WORK/calls.sql" >"$WORK/first"
-as_app -d bank -f "$WORK/calls.sql" >"$WORK/replies"
-sed -i '2s/.*/0/' "$WORK/first"
-check 'each call was answered as its retry' "$(cat "$WORK/first")" "$(cat "$WORK/replies")"
-
-# Prints the rows, contracts, grants, privileges and owners, for comparison.
-cat >"$WORK/state.sql" <<'SQL'
-SET timezone = 'UTC';
-SELECT 'account', md5(string_agg(a::text, ';' ORDER BY account_id)) FROM bank.account AS a;
-SELECT 'request_result', count(*), md5(string_agg(r::text, ';' ORDER BY r::text)) FROM bank.request_result AS r;
-SELECT 'processed_message', count(*), md5(string_agg(r::text, ';' ORDER BY r::text)) FROM bank.processed_message AS r;
-SELECT 'accepted_message', count(*), md5(string_agg(r::text, ';' ORDER BY r::text)) FROM bank.accepted_message AS r;
-SELECT 'accepted_position', count(*), md5(string_agg(r::text, ';' ORDER BY r::text)) FROM bank.accepted_position AS r;
-SELECT 'idempotency_record', count(*), md5(string_agg(r::text, ';' ORDER BY r::text)) FROM bank.idempotency_record AS r;
+}
+# Prints the rows, contracts, grants, privileges and owners.
+database_state() {
+    as_owner sql <<'SQL'
+SELECT format('SELECT %L, count(*), md5(array_agg(r ORDER BY r::text)::text) FROM bank.%I AS r', name, name)
+  FROM unnest('{account,request_result,processed_message,accepted_message,accepted_position,idempotency_record}'::text[])
+    AS name \gexec
 SELECT 'effect', count(*) FROM bank.effect;
 SELECT 'contract', c::text FROM bank.operation_contract AS c ORDER BY 2;
 SELECT 'grant', g.role, g.access, g.scopes, g.scope_setting FROM bank.idempotency_grant AS g
@@ -81,59 +65,60 @@ SELECT 'privilege', c.relname, a.grantor::regrole, a.grantee::regrole, a.privile
 SELECT 'owner', c.relname, pg_get_userbyid(c.relowner) FROM pg_class AS c
  WHERE c.relnamespace = 'bank'::regnamespace AND c.relkind IN ('r', 'v') ORDER BY 2;
 SQL
-as_owner run -d bank -f "$WORK/state.sql" >"$WORK/state"
-
-# Checks that a restored database has the original state and responses, and that retries do not change that state.
-examine() { # NAME
-    as_owner run -d "$1" -f "$WORK/state.sql" >"$WORK/state.$1"
-    diff "$WORK/state" "$WORK/state.$1" || { echo "FAILED: $1 differs"; exit 1; }
-    step "$1: rows, contracts, grants, privileges and owners are the same"
-    as_app -d "$1" -f "$WORK/calls.sql" >"$WORK/replies.$1"
-    diff "$WORK/replies" "$WORK/replies.$1" || { echo "FAILED: $1 answers differently"; exit 1; }
-    as_owner run -d "$1" -f "$WORK/state.sql" >"$WORK/state.$1"
-    diff "$WORK/state" "$WORK/state.$1" || { echo "FAILED: $1 has changed by retries"; exit 1; }
-    step "$1: every retry is a replay"
-    check "$1: a clerk may use the scope of his setting" '0' \
-        "$(PGOPTIONS='-c app.tenant_id=t1' PGUSER=idempotency_test_clerk run -d "$1" -c "SELECT count(*) FROM bank.find_request('t1', 'pay:v1', 'none')")"
-    if PGUSER=idempotency_test_clerk run -d "$1" -c "SELECT count(*) FROM bank.find_request('t1', 'pay:v1', 'k')" 2>"$WORK/error"; then
-        echo "FAILED: $1: a clerk without his setting was let in"
-        exit 1
-    fi
-    check "$1: and no scope without it" 1 "$(grep -c 'permission denied for the scope' "$WORK/error")"
-    check "$1: the owner takes a grant back" 'f' "$(as_owner run -d "$1" <<'SQL' | tail -n 1
-SELECT bank.revoke_idempotency('idempotency_test_app');
-SELECT has_function_privilege('idempotency_test_app', 'bank.debit_once(bigint,text,bigint)', 'EXECUTE');
-SQL
-)"
+}
+first_responses=$(make_calls)
+check_match 'the calls store a refusal' 'refused.*declined' "$first_responses"
+retry_responses=$(make_calls)
+check 'retries return the first responses, but consume no message' "${first_responses/consumed=50/consumed=0}" "$retry_responses"
+database_state >"$WORK/original"
+state_changes() {
+    database_state >"$WORK/restored"
+    diff "$WORK/original" "$WORK/restored" 2>&1 || true
 }
 
-as_owner "$BIN/pg_dump" -d bank -f "$WORK/plain.sql"
-as_owner "$BIN/createdb" -T template0 plain
-as_owner run -d plain -f "$WORK/plain.sql" >/dev/null
-examine plain
+check_restored_database() {
+    local lookup="SELECT count(*) FROM bank.find_request('t1', 'pay:v1', 'k')"
+    check "$PGDATABASE: the restored state equals the original" '' "$(state_changes)"
+    check "$PGDATABASE: retries return the original responses" "$retry_responses" "$(make_calls)"
+    check "$PGDATABASE: retries change nothing" '' "$(state_changes)"
+    check "$PGDATABASE: the clerk finds a record in the scope that app.tenant_id names" 1 \
+        "$(PGUSER=clerk PGOPTIONS='-c app.tenant_id=t1' run -c "$lookup")"
+    check_match "$PGDATABASE: the clerk is rejected without app.tenant_id" 'permission denied for the scope' \
+        "$(PGUSER=clerk fails run -c "$lookup")"
+    as_owner run -c "SELECT FROM bank.revoke_idempotency('app')"
+    check "$PGDATABASE: the owner can revoke a restored privilege" f \
+        "$(run -c "SELECT has_function_privilege('app', 'bank.debit_once(bigint,text,bigint)', 'EXECUTE')")"
+}
+as_owner "$CLIENT_BIN/pg_dump" -f "$WORK/plain.sql"
+as_owner "$CLIENT_BIN/pg_dump" -Fc -f "$WORK/custom.dump"
+restore() { "$CLIENT_BIN/pg_restore" --exit-on-error -d "$PGDATABASE" "$@" "$WORK/custom.dump"; }
 
-as_owner "$BIN/pg_dump" -Fc -d bank -f "$WORK/custom.dump"
-as_owner "$BIN/createdb" -T template0 custom
-as_owner "$BIN/pg_restore" --exit-on-error -d custom "$WORK/custom.dump"
-examine custom
+new_database plain bank_owner
+as_owner sql -f "$WORK/plain.sql" >/dev/null
+check_restored_database
+
+new_database custom bank_owner
+as_owner restore
+check_restored_database
 
 # pg_restore does not know about foreign keys between an extension's tables, so a parallel restore may load a record
 # before its account. Restore in two steps instead, leaving the tables that reference account for the second.
-as_owner "$BIN/createdb" -T template0 parallel
-"$BIN/pg_restore" -l "$WORK/custom.dump" >"$WORK/list"
-grep -vE ' (TABLE DATA bank (request_result|processed_message)|ACL|MATERIALIZED VIEW DATA|EVENT TRIGGER) ' "$WORK/list" >"$WORK/first.list"
-grep -E ' (TABLE DATA bank (request_result|processed_message)|ACL|MATERIALIZED VIEW DATA|EVENT TRIGGER) ' "$WORK/list" >"$WORK/second.list"
-check 'the list names both record tables that refer to an account' 2 "$(grep -c 'TABLE DATA' "$WORK/second.list")"
-as_owner "$BIN/pg_restore" --exit-on-error -j4 -L "$WORK/first.list" -d parallel "$WORK/custom.dump"
-as_owner "$BIN/pg_restore" --exit-on-error -j4 -L "$WORK/second.list" -d parallel "$WORK/custom.dump"
-examine parallel
+new_database parallel bank_owner
+second_step=' (TABLE DATA bank (request_result|processed_message)|ACL|MATERIALIZED VIEW DATA|EVENT TRIGGER) '
+"$CLIENT_BIN/pg_restore" -l "$WORK/custom.dump" >"$WORK/list"
+grep -vE "$second_step" "$WORK/list" >"$WORK/first.list"
+grep -E "$second_step" "$WORK/list" >"$WORK/second.list"
+check 'the second step has both tables that reference account' 2 "$(matching -c 'TABLE DATA' "$WORK/second.list")"
+as_owner restore -j4 -L "$WORK/first.list"
+as_owner restore -j4 -L "$WORK/second.list"
+check_restored_database
 
 # A superuser must restore with --role set to the owner, because an extension belongs to the role that creates it, and
 # the owner is the grantor of the dumped privileges.
-run -d postgres -c 'CREATE DATABASE by_superuser TEMPLATE template0 OWNER idempotency_test_bank'
-"$BIN/pg_restore" --exit-on-error --role=idempotency_test_bank -d by_superuser "$WORK/custom.dump"
-examine by_superuser
+new_database by_superuser bank_owner
+restore --role=bank_owner
+check_restored_database
 
 as_owner run -d plain -c 'DROP EXTENSION idempotency'
-check 'the owner drops the extension' 0 "$(run -d plain -c "SELECT count(*) FROM pg_extension WHERE extname = 'idempotency'")"
-echo ok
+check 'the owner can drop a restored extension' 0 \
+    "$(run -d plain -c "SELECT count(*) FROM pg_extension WHERE extname = 'idempotency'")"

@@ -1,103 +1,93 @@
 #!/usr/bin/env bash
 # A hot standby replays retries, also on the direct access path, and rejects first calls with 25006. It detects table
 # changes made on the primary, and accepts first calls after promotion.
-set -euo pipefail
-BIN=${PG_BINDIR:-${CLUSTER_BIN:?}}
-PSQL=${PSQL:-$BIN/psql}
-if [ -z "${HARNESS_CLUSTER:-}" ]; then
-    echo 'SKIPPED: no cluster of the harness to make a standby of'
-    exit 77
-fi
-if [ ! -x "$BIN/pg_basebackup" ] || [ ! -e "$("$BIN/pg_config" --pkglibdir)/libpqwalreceiver.so" ]; then
-    echo 'SKIPPED: this server has no pg_basebackup or no walreceiver'
-    exit 77
-fi
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/cluster.sh"
-PRIMARY=$PGHOST
-STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
-standby_ctl() {
-    as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_ctl" --pgdata "$STANDBY/data" "$@" >>"$STANDBY/pg_ctl.log" 2>&1 </dev/null
-}
-# Stops only the standby. The harness stops the primary.
-standby_stop() {
-    if [ -e "$STANDBY/data/postmaster.pid" ]; then standby_ctl stop -m immediate -w || true; fi
-    rm -rf "$STANDBY"
-}
-on_exit standby_stop
-run() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=verbose -d standby "$@" 2>&1; }
-on_standby() { PGHOST=$STANDBY/socket run "$@" || true; }
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-"$PSQL" -X -q -d postgres -c 'CREATE DATABASE standby TEMPLATE template0'
-run >/dev/null <<'SQL'
+. tests/harness/scenario.sh
+[ -x "$CLUSTER_BIN/pg_basebackup" ] || skip 'this server has no pg_basebackup'
+[ -e "$("$PG_CONFIG" --pkglibdir)/libpqwalreceiver.so" ] || skip 'this server has no walreceiver'
+READ_ONLY_TRANSACTION=25006
+new_database replicated
+sql >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
 INSERT INTO account VALUES (1, 1000);
 SELECT debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5);
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7');
 SQL
-chmod 755 "$STANDBY"
-mkdir "$STANDBY/socket"
-if is_root; then chown -R "$SERVER_USER:" "$STANDBY"; fi
-as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$BIN/pg_basebackup" --host "$PRIMARY" --port "$PGPORT" --username "$PGUSER" \
-    --pgdata "$STANDBY/data" --write-recovery-conf --wal-method stream --checkpoint fast --no-sync >"$STANDBY/backup.log" 2>&1 ||
-    { cat "$STANDBY/backup.log"; exit 1; }
-printf '%s\n' "unix_socket_directories = '$STANDBY/socket'" "hot_standby = on" >>"$STANDBY/data/postgresql.conf"
-standby_ctl start -w -t 60 --log "$STANDBY/server.log" || { tail -n 30 "$STANDBY/server.log"; exit 1; }
-caught_up() {
-    local until
-    until=$(PGHOST=$PRIMARY run -c 'SELECT pg_current_wal_lsn()')
-    wait_for t on_standby -c "SELECT pg_last_wal_replay_lsn() >= '$until'"
-}
-caught_up
-check_match 'it is a standby' '^t$' "$(on_standby -c 'SELECT pg_is_in_recovery()')"
-check_match 'a debit is replayed' '^[{]"balance": 900[}]$' "$(on_standby -c "SELECT debit_once(1, 'k', 100)")"
-check_match 'directly' 'direct$' "$(on_standby -c "SELECT debit_once(1, 'k', 100)" -c 'SELECT idempotency_last_table_access()')"
-check_match 'and through SQL' 'spi$' "$(on_standby -c "SET idempotency.table_access = 'spi'" -c "SELECT debit_once(1, 'k', 100)" -c 'SELECT idempotency_last_table_access()')"
-check_match 'it says that it is replayed' '^t\|completed$' "$(on_standby -c "SELECT replayed, state FROM debit_request(1, 'k', 100)")"
-check_match 'a redelivery is nothing' '^none$' "$(on_standby -c "SELECT coalesce(consume_once('s', md5('k')::uuid, 1, 5)::text, 'none')")"
-check_match 'a general record is replayed' '^t\|7$' "$(on_standby -c "SELECT replayed, response FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7')")"
-check_match 'and found' '^completed$' "$(on_standby -c "SELECT state FROM find_request('1', 'debit:v1', 'k')")"
-check_match 'and not found' '^0$' "$(on_standby -c "SELECT count(*) FROM find_request('1', 'debit:v1', 'new')")"
-check_match 'a mismatch is told' 'ERROR:  22023: idempotency key reused with different request' "$(on_standby -c "SELECT debit_once(1, 'k', 101)")"
+
+# The standby starts from a base backup. 'run' still connects to the primary.
+STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
+on_exit rm -rf "$STANDBY"
+standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@"; }
+on_standby() { run -h "$STANDBY" "$@"; }
+wait_for_standby() { wait_for t on_standby -c "SELECT pg_last_wal_replay_lsn() >= '$(run -c 'SELECT pg_current_wal_lsn()')'"; }
+if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
+as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_basebackup" -h "$PGHOST" -p "$PGPORT" -U "$PGUSER" \
+    --pgdata "$STANDBY/data" --write-recovery-conf --wal-method stream --checkpoint fast --no-sync
+printf '%s\n' "unix_socket_directories = '$STANDBY'" 'hot_standby = on' >>"$STANDBY/data/postgresql.conf"
+on_exit standby_ctl stop -m immediate -w
+standby_ctl start -w -t 60 --log "$STANDBY/server.log" || die "$(tail -n 30 "$STANDBY/server.log")"
+wait_for_standby
+check 'the standby is in recovery' t "$(on_standby -c 'SELECT pg_is_in_recovery()')"
+
+# The standby receives retries of the primary's calls.
+retry="SELECT debit_once(1, 'k', 100)"
+access_path='SELECT idempotency_last_table_access()'
+response='{"balance": 900}'
+check 'a retry on the standby returns the first response' "$response" "$(on_standby -c "$retry")"
+check 'a retry uses direct access by default' "$response"$'\ndirect' "$(on_standby -c "$retry" -c "$access_path")"
+check 'a retry can use SPI' "$response"$'\nspi' \
+    "$(on_standby -c 'SET idempotency.table_access = spi' -c "$retry" -c "$access_path")"
+check 'debit_request reports a replay' completed "$(on_standby -c "SELECT state FROM debit_request(1, 'k', 100) WHERE replayed")"
+check 'a redelivered message returns NULL' t "$(on_standby -c "SELECT consume_once('s', md5('k')::uuid, 1, 5) IS NULL")"
+check 'run_sql_once replays its response' 7 \
+    "$(on_standby -c "SELECT response FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7') WHERE replayed")"
+check 'find_request finds a used key' completed "$(on_standby -c "SELECT state FROM find_request('1', 'debit:v1', 'k')")"
+check 'find_request finds no unused key' 0 "$(on_standby -c "SELECT count(*) FROM find_request('1', 'debit:v1', 'new')")"
+check_match 'a retry with another amount is rejected' 'ERROR:  22023: idempotency key reused with different request' \
+    "$(fails on_standby -v VERBOSITY=verbose -c "SELECT debit_once(1, 'k', 101)")"
+
 for access in auto spi; do
-    set_access="SET idempotency.table_access = '$access'"
-    check_match "a first debit is refused, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT debit_once(1, 'new', 100)")"
-    check_match "a first message, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT consume_once('s', md5('new')::uuid, 1, 5)")"
-    check_match "a first request, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT state FROM run_sql_once('s', 'test:v1', 'new', '1', 'SELECT 7')")"
-    check_match "a reservation, $access" 'ERROR:  25006' "$(on_standby -c "$set_access" -c "SELECT state FROM reserve_request('s', 'test:v1', 'new', '1')")"
+    for call in "debit_once(1, 'new', 100)" "consume_once('s', md5('new')::uuid, 1, 5)" \
+        "run_sql_once('s', 'test:v1', 'new', '1', 'SELECT 7')" "reserve_request('s', 'test:v1', 'new', '1')"; do
+        check "$access: the standby rejects the first call $call" $READ_ONLY_TRANSACTION \
+            "$(sqlstate_of on_standby -c "SET idempotency.table_access = $access" -c "SELECT $call")"
+    done
 done
+
 # One session stays open on the standby while the primary alters the table.
-coproc LIVE { PGHOST=$STANDBY/socket "$PSQL" -X -q -A -t -d standby 2>&1; }
-ask() {
-    printf '%s\n' "$1" '\echo @' >&"${LIVE[1]}"
+coproc SESSION { on_standby; }
+in_session() { # STATEMENTS: prints their output.
     local line
-    while read -r line <&"${LIVE[0]}" && [ "$line" != @ ]; do printf '%s\n' "$line"; done
+    printf '%s\n' "$1;" '\echo END' >&"${SESSION[1]}"
+    while read -r line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
 }
-asked="SELECT debit_once(1, 'k', 100) ->> 'balance'; SELECT idempotency_last_table_access();"
-check_match 'a live session is answered directly' $'^900\ndirect$' "$(ask "$asked")"
-PGHOST=$PRIMARY run -c 'ALTER TABLE request_result ADD COLUMN extra int DEFAULT 7'
-caught_up
-check_match 'a column of the primary is noticed' $'^WARNING: .*"extra".*\n900\nspi$' "$(ask "$asked")"
-PGHOST=$PRIMARY run -c 'ALTER TABLE request_result DROP COLUMN extra' -c 'VACUUM FULL request_result' -c "SELECT debit_once(1, 'later', 1)" >/dev/null
-caught_up
-check_match 'so is that it is gone, and a rebuilt table' $'^900\ndirect$' "$(ask "$asked")"
-check_match 'a later debit is replayed' '^904$' "$(ask "SELECT debit_once(1, 'later', 1) ->> 'balance';")"
+check 'the open session uses direct access' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
+run -c 'ALTER TABLE request_result ADD COLUMN extra int DEFAULT 7'
+wait_for_standby
+check_match 'the session warns of the new column, and uses SPI' $'^WARNING: .*"extra".*\n[{]"balance": 900[}]\nspi$' \
+    "$(in_session "$retry; $access_path")"
+run -c 'ALTER TABLE request_result DROP COLUMN extra' -c 'VACUUM FULL request_result'
+# The message has credited 5, so this debit leaves 904.
+later_debit="SELECT debit_once(1, 'later', 1)"
+sql -c "$later_debit" >/dev/null
+wait_for_standby
+check 'the session uses direct access on the rebuilt table' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
+check 'the session replays a debit made after the rebuild' '{"balance": 904}' "$(in_session "$later_debit")"
+
 # With WAL replay paused, the standby does not find the primary's newer keys, and must not run their effects.
-on_standby -c 'SELECT pg_wal_replay_pause()' >/dev/null
+on_standby -c 'SELECT FROM pg_wal_replay_pause()'
 wait_for paused on_standby -c 'SELECT pg_get_wal_replay_pause_state()'
-check_match 'the primary debits while the standby is paused' '^[{]"balance": 903[}]$' "$(PGHOST=$PRIMARY run -c "SELECT debit_once(1, 'unseen', 1)")"
-check_match 'which is not known there' '^0$' "$(on_standby -c "SELECT count(*) FROM find_request('1', 'debit:v1', 'unseen')")"
-check_match 'nor performed' 'ERROR:  25006' "$(on_standby -c "SELECT debit_once(1, 'unseen', 1)")"
-check_match 'while what is known is replayed' '^[{]"balance": 904[}]$' "$(on_standby -c "SELECT debit_once(1, 'later', 1)")"
-on_standby -c 'SELECT pg_wal_replay_resume()' >/dev/null
-caught_up
-check_match 'resumed, it has the reply' '^[{]"balance": 903[}]$' "$(on_standby -c "SELECT debit_once(1, 'unseen', 1)")"
+unseen_debit="SELECT debit_once(1, 'unseen', 1)"
+check 'the primary debits while the standby is paused' '{"balance": 903}' "$(run -c "$unseen_debit")"
+check 'the paused standby does not find the new key' 0 \
+    "$(on_standby -c "SELECT count(*) FROM find_request('1', 'debit:v1', 'unseen')")"
+check 'the paused standby rejects a retry of the new key' $READ_ONLY_TRANSACTION "$(sqlstate_of on_standby -c "$unseen_debit")"
+check 'the paused standby replays an older key' '{"balance": 904}' "$(on_standby -c "$later_debit")"
+on_standby -c 'SELECT FROM pg_wal_replay_resume()'
+wait_for_standby
+check 'the resumed standby replays the new key' '{"balance": 903}' "$(on_standby -c "$unseen_debit")"
+
 standby_ctl promote -w
-check_match 'promoted, the live session makes a first call' '^803$' "$(ask "SELECT debit_once(1, 'promoted', 100) ->> 'balance';")"
-check_match 'and its retry is a replay' '^t$' "$(ask "SELECT replayed FROM debit_request(1, 'promoted', 100);")"
-check_match 'what came before is still replayed' $'^900\ndirect$' "$(ask "$asked")"
-eval "exec ${LIVE[1]}>&-"
-echo ok
+check 'after promotion, the session makes a first call' '{"balance": 803}' "$(in_session "SELECT debit_once(1, 'promoted', 100)")"
+check 'after promotion, the session replays a new key' t "$(in_session "SELECT replayed FROM debit_request(1, 'promoted', 100)")"
+check 'after promotion, the session replays an old key' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
+say '\q' >&"${SESSION[1]}"

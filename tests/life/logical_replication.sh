@@ -2,58 +2,49 @@
 # A subscriber receives every change that calls make on the direct access path, also with colliding keys and rollbacks.
 # Updating a published table without a replica identity fails, as it does in plain SQL. Replicated grants and contracts,
 # from the initial copy or later, apply to the next call of an existing session.
-set -euo pipefail
-# shellcheck source=tests/harness/logical.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/logical.sh"
-WORK=$(mktemp -d)
-trap 'rm -rf "$WORK"' EXIT
-for name in publisher subscriber; do
-    "$PSQL" -X -q -d postgres -c "CREATE DATABASE $name TEMPLATE template0"
-    run "$name" -c 'CREATE EXTENSION idempotency'
+. tests/harness/scenario.sh
+. tests/harness/logical.sh
+# Both databases are on one server. The publisher is created last, so it is the default.
+for database in subscriber publisher; do
+    new_database $database
+    run -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 10) AS n'
 done
-# Creates the slot separately, because CREATE SUBSCRIPTION would hang creating it on its own server.
-run publisher >/dev/null <<'SQL'
-INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 10) AS n;
-SELECT debit_once(1, 'before', 10);
-CREATE PUBLICATION all_of_it FOR TABLE account, request_result, processed_message, idempotency_record, accepted_message;
-SELECT pg_create_logical_replication_slot('to_subscriber', 'pgoutput');
-SQL
-run subscriber >/dev/null <<SQL
-INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 10) AS n;
-UPDATE account SET balance = balance - 10 WHERE account_id = 1;
-CREATE SUBSCRIPTION of_it CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher' PUBLICATION all_of_it
-    WITH (create_slot = false, slot_name = 'to_subscriber', copy_data = false);
-SQL
-everything="SELECT 'account', account_id::text, balance::text, NULL, NULL FROM account
-    UNION ALL SELECT 'debit', account_id || request_key, request::text, response::text, created_at::text FROM request_result WHERE request_key <> 'before'
-    UNION ALL SELECT 'message', subscriber || message_id, account_id || ' ' || amount, message::text, processed_at::text FROM processed_message
-    UNION ALL SELECT 'record', scope || request_key, request::text, response || state, concat(created_at, completed_at) FROM idempotency_record
-    UNION ALL SELECT 'accepted', subscriber || message_id, message::text, comparison::text, accepted_at::text FROM accepted_message ORDER BY 1, 2"
-caught_up() { # [SLOT]
-    local until slot=${1:-to_subscriber}
-    until=$(run publisher -c 'SELECT pg_current_wal_lsn()')
-    wait_for t run publisher -c "SELECT confirmed_flush_lsn >= '$until' FROM pg_replication_slots WHERE slot_name = '$slot'"
+# replicate NAME TABLES OPTION: creates the slot separately, because CREATE SUBSCRIPTION would hang on its own server.
+replicate() {
+    run -c "CREATE PUBLICATION $1 FOR TABLE $2" -c "SELECT FROM pg_create_logical_replication_slot('$1', 'pgoutput')"
+    run -d subscriber -c "CREATE SUBSCRIPTION $1 CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher'
+        PUBLICATION $1 WITH (create_slot = false, $3)"
 }
-equal() { # DESCRIPTION: checks that the subscriber has the same rows as the publisher.
-    caught_up
-    run publisher -c "$everything" >"$WORK/publisher"
-    run subscriber -c "$everything" >"$WORK/subscriber"
-    if ! cmp -s "$WORK/publisher" "$WORK/subscriber"; then
-        printf 'FAILED: %s\n' "$1"
-        diff "$WORK/publisher" "$WORK/subscriber" | head -n 20
-        exit 1
-    fi
-    printf -- '- %s (%s rows)\n' "$1" "$(wc -l <"$WORK/publisher")"
+wait_for_subscription() { # NAME
+    local lsn
+    lsn=$(run -c 'SELECT pg_current_wal_lsn()')
+    wait_for t run -c "SELECT confirmed_flush_lsn >= '$lsn' FROM pg_replication_slots WHERE slot_name = '$1'"
+}
+# Prints the first rows that differ between the databases, once the subscriber has caught up.
+differing_rows() {
+    wait_for_subscription records
+    for database in publisher subscriber; do
+        sql -d $database -c "TABLE account; TABLE processed_message; TABLE idempotency_record; TABLE accepted_message;
+            SELECT * FROM request_result WHERE request_key <> 'before'" | sort >"$WORK/$database"
+    done
+    comm -3 "$WORK/publisher" "$WORK/subscriber" | sed -n 1,20p
 }
 
-run publisher >/dev/null <<'SQL'
+# One debit precedes the subscription, so the subscriber starts with its balance but without its record.
+run -c "SELECT FROM debit_once(1, 'before', 10)"
+run -d subscriber -c 'UPDATE account SET balance = balance - 10 WHERE account_id = 1'
+replicate records 'account, request_result, processed_message, idempotency_record, accepted_message' 'copy_data = false'
+
+sql >/dev/null <<'SQL'
 SELECT debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 2, 5, '{"a": 1}');
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '{"n": 1}', 'SELECT 7');
 SELECT verdict FROM accept_messages('s', '{m,n}', '{1,NULL}');
 SQL
-check 'the calls are made directly' 'direct' "$(run publisher -c 'DO $$ BEGIN PERFORM debit_once(1, '\''k2'\'', 1); END $$' -c 'SELECT idempotency_last_table_access()')"
-equal 'a debit, messages and a record arrive'
-run publisher >/dev/null <<'SQL'
+check 'a call on a published table uses direct access' direct \
+    "$(run -c "SELECT FROM debit_once(1, 'k2', 1)" -c 'SELECT idempotency_last_table_access()')"
+check 'debits, messages and a request are replicated' '' "$(differing_rows)"
+
+sql >/dev/null <<'SQL'
 BEGIN;
 SELECT debit_once(1, 'back', 100);
 ROLLBACK;
@@ -67,7 +58,8 @@ SELECT debit_once(1, 's3', 1), consume_once('s', md5('s3')::uuid, 2, 5, to_jsonb
 COMMIT;
 SELECT debit_once(1, 's1', 1);
 SQL
-equal 'what is rolled back does not, and a large message does'
+check 'a large message is replicated, and rolled-back calls are not' '' "$(differing_rows)"
+
 # Concurrent sessions send colliding keys.
 cat >"$WORK/calls" <<'SQL'
 \set account random(1, 10)
@@ -77,83 +69,71 @@ SELECT consume_once('load', md5(:n::text)::uuid, :n % 10 + 1, 2);
 SELECT state FROM run_sql_once('load', 'test:v1', 'k' || :n, '1', 'SELECT 7');
 SELECT accept_message('load', 'm-' || :n, '1');
 SQL
-"${CLIENT_BIN:-$BIN}/pgbench" -n -c 8 -j 2 -t 100 -f "$WORK/calls" publisher >"$WORK/pgbench" 2>&1 || { cat "$WORK/pgbench"; exit 1; }
-equal 'so does everything under colliding keys'
-check 'and nothing twice' 't' "$(run subscriber -c "SELECT (SELECT sum(balance) FROM account) = 10000000 - 10
-    - (SELECT sum((request ->> 'amount')::bigint) FROM request_result) + (SELECT sum(amount) FROM processed_message)")"
-run publisher -c 'ALTER TABLE account REPLICA IDENTITY FULL' -c "SELECT debit_once(1, 'full', 1)" >/dev/null
-equal 'with the whole row as identity'
-# A table that publishes updates but has no replica identity.
+"$CLIENT_BIN/pgbench" -n -c 8 -j 2 -t 100 -f "$WORK/calls" >/dev/null
+check 'calls with colliding keys are replicated' '' "$(differing_rows)"
+check "the subscriber's balances plus debits minus credits equal its initial total" $((10000000 - 10)) \
+    "$(run -d subscriber -c "SELECT sum(balance) + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
+        - (SELECT sum(amount) FROM processed_message) FROM account")"
+
+run -c 'ALTER TABLE account REPLICA IDENTITY FULL' -c "SELECT FROM debit_once(1, 'full', 1)"
+check 'a debit is replicated with REPLICA IDENTITY FULL' '' "$(differing_rows)"
+
 for access in auto spi; do
-    run publisher -c 'ALTER TABLE account REPLICA IDENTITY NOTHING'
-    check "without an identity, $access: refused" 'ERROR:  cannot update table "account" because it does not have a replica identity and publishes updates' \
-        "$(run publisher -c "SET idempotency.table_access = '$access'" -c "SELECT debit_once(1, 'nothing $access', 1)" | grep ERROR || true)"
-    run publisher -c 'ALTER TABLE account REPLICA IDENTITY DEFAULT'
-    run publisher -c "SET idempotency.table_access = '$access'" -c "SELECT debit_once(1, 'nothing $access', 1)" >/dev/null
+    debit="SET idempotency.table_access = $access; SELECT FROM debit_once(1, 'nothing $access', 1)"
+    run -c 'ALTER TABLE account REPLICA IDENTITY NOTHING'
+    check "$access: a debit is rejected without a replica identity" \
+        'ERROR:  cannot update table "account" because it does not have a replica identity and publishes updates' \
+        "$(fails run -c "$debit" | matching ERROR)"
+    run -c 'ALTER TABLE account REPLICA IDENTITY DEFAULT'
+    run -c "$debit"
 done
-equal 'with one again, the same calls arrive'
+check 'debits retried with a replica identity are replicated' '' "$(differing_rows)"
 
 # Grants and contracts. Privileges are not replicated, so grant on the subscriber too, and then delete its grant rows so
 # that they must arrive by replication.
-run postgres -c 'CREATE ROLE idempotency_test_app LOGIN'
-for name in publisher subscriber; do
-    run "$name" -c "SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}')" >/dev/null
+run -c 'CREATE ROLE app LOGIN' -c "SELECT FROM define_operation('test:v1', max_key_bytes => 5)"
+for database in publisher subscriber; do
+    run -d $database -c "SELECT FROM grant_idempotency('app', 'use', scopes => '{*}')"
 done
-run subscriber -c 'DELETE FROM idempotency_grant'
-run publisher >/dev/null <<'SQL'
-SELECT define_operation('test:v1', max_key_bytes => 5);
-CREATE PUBLICATION trust FOR TABLE idempotency_grant, operation_contract;
-SELECT pg_create_logical_replication_slot('of_trust', 'pgoutput');
-SQL
-coproc LIVE { PGUSER=idempotency_test_app "$PSQL" -X -q -A -t -v VERBOSITY=sqlstate -d subscriber 2>&1; }
-ask() { # STATEMENT: runs it in the open session, and prints the result.
-    local line
-    printf '%s\n\\echo .\n' "$1" >&"${LIVE[1]}"
-    while IFS= read -r -t 60 line <&"${LIVE[0]}" && [ "$line" != . ]; do printf '%s\n' "$line"; done
-}
-n=0
-live() { # DESCRIPTION EXPECTED [KEY]: checks a first call in the open session, by default with a new three-byte key.
-    n=$((n + 1))
-    check "$1" "$2" "$(ask "SELECT state FROM run_sql_once('s', 'test:v1', '${3:-k$((10 + n))}', '1', 'SELECT 7');")"
-}
-change() { # STATEMENT: runs it on the publisher, and waits until the subscriber has applied it.
-    run publisher -c "$1" >/dev/null
-    caught_up of_trust
-}
-live 'a session without a grant' 'ERROR:  42501'
-run subscriber <<SQL
-CREATE SUBSCRIPTION of_trust CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher' PUBLICATION trust
-    WITH (create_slot = false, slot_name = 'of_trust');
-SQL
-wait_for 2 run subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r JOIN pg_subscription AS s ON s.oid = r.srsubid
-    WHERE s.subname = 'of_trust' AND r.srsubstate = 'r'"
-live 'a grant that is copied at first is noticed' completed
-live 'and a contract' 'ERROR:  22023' toolong
-change "SELECT alter_operation('test:v1', max_key_bytes => 7)"
-live 'a contract that is changed later' completed toolong
-change "SELECT revoke_idempotency('idempotency_test_app')"
-live 'a grant that is taken back' 'ERROR:  42501'
-change "SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{s}')"
-live 'a grant that is given again' completed
-change "SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{t}')"
-live 'for another scope' 'ERROR:  42501'
-change "SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{s}')"
-live 'and for this one' completed
-change "SELECT drop_operation('test:v1')"
-live 'a contract that is dropped' completed 'longer than that'
-change "SELECT define_operation('test:v1', max_key_bytes => 5)"
-live 'and defined' 'ERROR:  22023' 'longer than this'
-change 'TRUNCATE operation_contract'
-live 'contracts that are truncated' completed 'longer than this'
-change 'TRUNCATE idempotency_grant'
-live 'grants that are truncated' 'ERROR:  42501'
-# shellcheck disable=SC2153
-live_pid=$LIVE_PID # Saved because bash unsets LIVE_PID when the session exits.
-eval "exec ${LIVE[1]}>&-"
-wait "$live_pid" 2>/dev/null || true
+run -d subscriber -c 'DELETE FROM idempotency_grant'
 
-for name in of_it of_trust; do
-    run subscriber -c "ALTER SUBSCRIPTION $name DISABLE" -c "ALTER SUBSCRIPTION $name SET (slot_name = NONE)" -c "DROP SUBSCRIPTION $name"
-done
-run publisher -c "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active" >/dev/null || true
-echo ok
+# One session stays open on the subscriber. It continues after errors, which the checks compare.
+coproc SESSION { run -U app -d subscriber -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate; }
+NO_PRIVILEGE='ERROR:  42501' KEY_TOO_LONG='ERROR:  22023'
+call_in_session() { # KEY: makes a call in the scope 's', and prints its state or error.
+    local line
+    printf '%s\n' "SELECT state FROM run_sql_once('s', 'test:v1', '$1', '1', 'SELECT 7');" '\echo END' >&"${SESSION[1]}"
+    while read -r -t 60 line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
+}
+publish() { # STATEMENT
+    sql -c "$1" >/dev/null
+    wait_for_subscription settings
+}
+check 'a call without a grant is rejected' "$NO_PRIVILEGE" "$(call_in_session k11)"
+replicate settings 'idempotency_grant, operation_contract' 'copy_data = true'
+# Waits until both tables are ready ('r').
+wait_for 2 run -d subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r JOIN pg_subscription AS s ON s.oid = r.srsubid
+    WHERE s.subname = 'settings' AND r.srsubstate = 'r'"
+check 'a grant from the initial copy allows a call' completed "$(call_in_session k12)"
+check 'a contract from the initial copy limits keys to 5 bytes' "$KEY_TOO_LONG" "$(call_in_session '7 bytes')"
+publish "SELECT alter_operation('test:v1', max_key_bytes => 7)"
+check 'an altered contract allows a longer key' completed "$(call_in_session '7 bytes')"
+
+publish "SELECT revoke_idempotency('app')"
+check 'a call is rejected after the grant is revoked' "$NO_PRIVILEGE" "$(call_in_session k13)"
+publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
+check 'a new grant allows a call' completed "$(call_in_session k14)"
+publish "SELECT grant_idempotency('app', 'use', scopes => '{t}')"
+check 'a call is rejected after the grant moves to another scope' "$NO_PRIVILEGE" "$(call_in_session k15)"
+publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
+check 'a call succeeds after the grant returns to its scope' completed "$(call_in_session k16)"
+
+publish "SELECT drop_operation('test:v1')"
+check 'a dropped contract no longer limits keys' completed "$(call_in_session 'first long key')"
+publish "SELECT define_operation('test:v1', max_key_bytes => 5)"
+check 'a new contract limits keys' "$KEY_TOO_LONG" "$(call_in_session 'second long key')"
+publish 'TRUNCATE operation_contract'
+check 'a long key is accepted after the contracts are truncated' completed "$(call_in_session 'second long key')"
+publish 'TRUNCATE idempotency_grant'
+check 'a call is rejected after the grants are truncated' "$NO_PRIVILEGE" "$(call_in_session k17)"
+say '\q' >&"${SESSION[1]}"

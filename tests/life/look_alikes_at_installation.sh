@@ -1,46 +1,44 @@
 #!/usr/bin/env bash
 # An owner creates look-alikes of the extension's functions before CREATE EXTENSION, or while it waits for a lock. None
 # may be called or bound, by the install script or by the statements that the functions build at run time.
-set -euo pipefail
-TESTS=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)
-for library in ../scripts/lib/common ../scripts/lib/cluster harness/assertions upgrade/lib/owner; do
-    # shellcheck source=/dev/null
-    . "$TESTS/$library.sh"
-done
-WORK=$(mktemp -d)
-on_exit rm -rf "$WORK"
-sql -d postgres -c 'CREATE ROLE bank LOGIN' -c 'CREATE ROLE app'
-for database in fresh before during; do sql -d postgres -c "CREATE DATABASE $database TEMPLATE template0 OWNER bank"; done
+# A look-alike has the name of a real function with other argument types, and raises an error when it is called.
+. tests/harness/scenario.sh
+. tests/upgrade/lib/owner.sh
+run -c 'CREATE ROLE bank LOGIN' -c 'CREATE ROLE app'
+for database in fresh before during line_break; do new_database $database bank; done
 as_owner fresh -c 'CREATE EXTENSION idempotency'
+# Writes the definitions to WORK/all, and those that can exist without the extension to WORK/built_in.
 list_look_alikes fresh
 
 as_owner before -1 -f "$WORK/built_in"
 as_owner before -c 'CREATE EXTENSION idempotency'
-check 'the installation calls and binds no look-alike' '' "$(bound before)"
+check 'the installation calls and binds no existing look-alike' '' "$(bound before)"
 
-meanwhile() {
+# An uncommitted table with the name of one of the extension's tables makes the installation wait.
+change_schema() {
     as_owner during -1 -f "$WORK/built_in"
     is_blocked during 'ALTER SCHEMA public RENAME TO moved'
 }
-while_waiting during 'CREATE TABLE idempotency_record ()' 'CREATE EXTENSION idempotency' meanwhile
-check '  and binds no look-alike' '' "$(bound during)"
+while_waiting during 'CREATE TABLE idempotency_record ()' 'CREATE EXTENSION idempotency' change_schema
+check 'the installation binds no look-alike created while it waited' '' "$(bound during)"
 
-sql -d postgres -c 'CREATE DATABASE named TEMPLATE template0 OWNER bank'
-# Recent minor versions reject such a name.
-check "a line break in the schema's name stays text" '' "$(as_owner named -v schema=$'x\nSELECT 1 / 0; --' 2>&1 <<'SQL' |
-CREATE SCHEMA :"schema";
-CREATE EXTENSION idempotency SCHEMA :"schema";
-SQL
-    sed '/schema: must not contain newline/d')"
+# The installation either succeeds silently or, on recent minor versions, PostgreSQL rejects the schema's name.
+schema=$'"x\nSELECT 1 / 0; --"'
+as_owner line_break -c "CREATE SCHEMA $schema"
+output=$(as_owner line_break -c "CREATE EXTENSION idempotency SCHEMA $schema" 2>&1 || true)
+check "the text after a line break in the schema's name is not executed" '' \
+    "$(matching -v 'schema: must not contain newline' <<<"$output")"
+
 # On Citus, a superuser's updates rewrite the views, whose definitions show the names that the owner has given.
 as_owner before -c 'ALTER TABLE operation_contract RENAME retention TO "a public.operation_contract b"'
 sql -d before -c 'SELECT idempotency_distribute_views()' >/dev/null
-check_match "a column's name stays text" 'idempotency_read_distributed.*"a public.operation_contract b" interval' \
+check_match "rewriting a view preserves a column name that contains a table's name" \
+    'idempotency_read_distributed.*"a public.operation_contract b" interval' \
     "$(sql -d before -c "SELECT pg_get_viewdef('idempotency_operations')")"
 
-# The calls below are not exact themselves, so only the internal functions have look-alikes.
+# Only the internal functions get look-alikes here, because the test's own calls do not have exact argument types.
 grep -E '^CREATE \w+ public\.idempotency_' "$WORK/all" | as_owner fresh -1 -f -
-check 'no look-alike is called at run time' '2 1 1 0 0' "$(as_owner fresh 2>&1 <<'SQL' | xargs
+as_owner fresh >"$WORK/counts" 2>&1 <<'SQL'
 SET client_min_messages = error;
 \o /dev/null
 SELECT grant_idempotency('app', 'operate', '{*}'), idempotency_sync_grants(), create_provider_secret();
@@ -54,11 +52,11 @@ CALL purge_idempotency();
 SELECT forget_request('s', 'a:v1', 'k1'), forget_scope('other'), reset_purge_summaries(), revoke_idempotency('app');
 SELECT * FROM idempotency_metrics, idempotency_operations, idempotency_estimate, idempotency_purge_progress;
 \o
-SELECT count(*) FROM idempotency_keys WHERE operation = 'a:v1' AND state = 'gone';
-SELECT count(*) FROM idempotency_keys WHERE scope = 'sender';
-SELECT count(*) FROM idempotency_keys WHERE operation = 'b:v1';
-SELECT count(*) FROM idempotency_attention WHERE request_key IS NOT NULL;
-SELECT count(*) FROM verify_idempotency();
+SELECT 'tombstones=' || count(*) FROM idempotency_keys WHERE operation = 'a:v1' AND state = 'gone';
+SELECT 'messages=' || count(*) FROM idempotency_keys WHERE scope = 'sender';
+SELECT 'attempts=' || count(*) FROM idempotency_keys WHERE operation = 'b:v1';
+SELECT 'need_attention=' || count(*) FROM idempotency_attention WHERE request_key IS NOT NULL;
+SELECT 'problems=' || count(*) FROM verify_idempotency();
 SQL
-)"
-echo ok
+check 'the functions do their work without calling a look-alike' \
+    'tombstones=2 messages=1 attempts=1 need_attention=0 problems=0' "$(xargs <"$WORK/counts")"
