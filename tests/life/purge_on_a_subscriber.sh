@@ -1,65 +1,78 @@
 #!/usr/bin/env bash
 # A publisher of all tables and its subscriber each purge, record their late transactions and create a provider secret.
 # Replication must continue without conflicts, and each server must keep its local state.
-set -euo pipefail
-# shellcheck source=tests/harness/logical.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/logical.sh"
+. tests/harness/scenario.sh
+. tests/harness/logical.sh
 
-# Makes a server write its local state: a provider secret, a late transaction and purge progress.
-work() { # DATABASE KEY
-    run "$1" >/dev/null <<SQL
-SELECT state FROM begin_attempt('$1', 'call:v1', '$2', '{}');
-BEGIN;
-SELECT accept_message('$1', 'late $2');
-PREPARE TRANSACTION '$1 $2';
-COMMIT PREPARED '$1 $2';
-INSERT INTO accepted_message (subscriber, message_id, accepted_at) SELECT '$1 $2', n, now() - interval '2 days' FROM generate_series(1, 10) AS n;
-CALL purge_idempotency(batch_size => 3);
-SQL
-}
-local_rows="SELECT (SELECT md5(string_agg(p::text, ';' ORDER BY p.relation::oid)) FROM idempotency_purge_state AS p),
-    (SELECT md5(string_agg(l::text, ';' ORDER BY l.seen_at)) FROM idempotency_late_transaction AS l),
-    (SELECT secret FROM idempotency_provider_secret)"
-arrives() { # DESCRIPTION QUERY: checks that QUERY returns true on the subscriber, after replication.
-    wait_for t run subscriber -c "$2"
-    check "$1" t "$(run subscriber -c "$2")"
-}
-
-for name in publisher subscriber; do
-    "$PSQL" -X -q -d postgres -c "CREATE DATABASE $name TEMPLATE template0"
-    run "$name" -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account SELECT 1, 1000 WHERE current_database() = '\''publisher'\'
-done
-run publisher >/dev/null <<'SQL'
+# Two databases of one server act as the two servers. Commands without -d run on the subscriber.
+new_database publisher
+sql >/dev/null <<'SQL'
+CREATE EXTENSION idempotency;
+INSERT INTO account VALUES (1, 1000);
 SELECT define_operation('accept:v1', retention => '1 day');
 CREATE PUBLICATION of_all FOR ALL TABLES;
 SELECT pg_create_logical_replication_slot('to_subscriber', 'pgoutput');
 SQL
-work publisher before
-work subscriber before
-before=$(run subscriber -c "$local_rows")
-run subscriber <<SQL
-CREATE SUBSCRIPTION of_all CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher' PUBLICATION of_all
-    WITH (create_slot = false, slot_name = 'to_subscriber');
-SQL
-arrives 'the first copy is whole' "SELECT count(*) > 0 AND bool_and(srsubstate = 'r') FROM pg_subscription_rel"
-work publisher after
-run publisher -c "SELECT debit_once(1, 'after all of it', 1)" >/dev/null
-arrives 'a debit after it arrives' "SELECT count(*) = 1 FROM request_result"
-check 'what tells of the subscriber is as it was' "$before" "$(run subscriber -c "$local_rows")"
-work subscriber after
-run publisher -c "SELECT debit_once(1, 'at last', 1)" >/dev/null
-arrives 'and so does one after the subscriber has purged again' "SELECT count(*) = 2 FROM request_result"
-check 'the subscriber has purged its own' 0 "$(run subscriber -c "SELECT count(*) FROM accepted_message WHERE accepted_at < now() - interval '1 day'")"
+new_database subscriber
+sql -c 'CREATE EXTENSION idempotency'
 
-# A subscriber without a secret adopts the publisher's, so that provider keys stay the same after a switchover.
-run subscriber -c 'ALTER SUBSCRIPTION of_all DISABLE' -c 'ALTER SUBSCRIPTION of_all SET (slot_name = NONE)' -c 'DROP SUBSCRIPTION of_all' \
-    -c 'TRUNCATE account, idempotency_record, accepted_message, idempotency_attempt_history, operation_contract, idempotency_provider_secret CASCADE'
-run subscriber <<SQL
-CREATE SUBSCRIPTION again CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher' PUBLICATION of_all
-    WITH (create_slot = false, slot_name = 'to_subscriber');
+write_local_state() {
+    local database=$1 key=$2
+    sql -d "$database" >/dev/null <<SQL
+-- The first attempt creates the provider secret.
+SELECT begin_attempt('$database', 'call:v1', '$key', '{}');
+-- A prepared transaction is recorded as late, because it may commit long after it wrote its records.
+BEGIN;
+SELECT accept_message('$database', 'late $key');
+PREPARE TRANSACTION 'late';
+COMMIT PREPARED 'late';
+-- The purge of ten expired messages stores its progress.
+INSERT INTO accepted_message (subscriber, message_id, accepted_at)
+SELECT '$database $key', n, now() - interval '2 days' FROM generate_series(1, 10) AS n;
+CALL purge_idempotency(batch_size => 3);
 SQL
-arrives 'the copy is whole again' "SELECT count(*) > 0 AND bool_and(srsubstate = 'r') FROM pg_subscription_rel"
-check 'with the publisher'\''s secret' "$(run publisher -c 'SELECT secret FROM idempotency_provider_secret')" "$(run subscriber -c 'SELECT secret FROM idempotency_provider_secret')"
-run subscriber -c 'ALTER SUBSCRIPTION again DISABLE' -c 'ALTER SUBSCRIPTION again SET (slot_name = NONE)' -c 'DROP SUBSCRIPTION again'
-run publisher -c "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active" >/dev/null || true
-echo ok
+}
+SECRET='SELECT secret FROM idempotency_provider_secret'
+subscriber_local_state() {
+    run -c "$SECRET" -c 'TABLE idempotency_late_transaction ORDER BY seen_at' -c 'TABLE idempotency_purge_state ORDER BY relation'
+}
+subscriber_balance() { run -c 'SELECT balance FROM account'; }
+subscribe_and_wait_for_copy() {
+    sql -c "CREATE SUBSCRIPTION of_all CONNECTION 'host=$PGHOST port=$PGPORT user=$PGUSER dbname=publisher'
+        PUBLICATION of_all WITH (create_slot = false, slot_name = 'to_subscriber')"
+    # The state 'r' means ready.
+    wait_for t run -c "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel"
+}
+
+# Both servers have local state before replication starts.
+write_local_state publisher before
+write_local_state subscriber before
+state_before=$(subscriber_local_state)
+subscribe_and_wait_for_copy
+check 'the initial copy delivers the account' 1000 "$(subscriber_balance)"
+
+write_local_state publisher after
+sql -d publisher -c "SELECT debit_once(1, 'first', 1)" >/dev/null
+wait_for 1 run -c 'SELECT count(*) FROM request_result'
+check 'a debit is replicated after the publisher has purged' 999 "$(subscriber_balance)"
+check "replication leaves the subscriber's local state unchanged" "$state_before" "$(subscriber_local_state)"
+
+write_local_state subscriber after
+sql -d publisher -c "SELECT debit_once(1, 'second', 1)" >/dev/null
+wait_for 2 run -c 'SELECT count(*) FROM request_result'
+check 'a debit is replicated after the subscriber has purged' 998 "$(subscriber_balance)"
+check 'the subscriber has no expired message left' 0 \
+    "$(run -c "SELECT count(*) FROM accepted_message WHERE accepted_at < now() - interval '1 day'")"
+
+# The subscriber starts again with empty tables. It needs the publisher's secret, so that provider keys stay the same
+# after a switchover.
+sql <<'SQL'
+ALTER SUBSCRIPTION of_all DISABLE;
+ALTER SUBSCRIPTION of_all SET (slot_name = NONE);
+DROP SUBSCRIPTION of_all;
+TRUNCATE account, idempotency_record, accepted_message, idempotency_attempt_history, operation_contract,
+    idempotency_provider_secret CASCADE;
+SQL
+subscribe_and_wait_for_copy
+check 'the second copy delivers the account' 998 "$(subscriber_balance)"
+check "a subscriber without a secret adopts the publisher's" "$(run -d publisher -c "$SECRET")" "$(run -c "$SECRET")"

@@ -1,115 +1,111 @@
 #!/usr/bin/env bash
 # A call that reports a finished request waits until its record is flushed and replicated, on both access paths.
-set -euo pipefail
-if [ -z "${HARNESS_CLUSTER:-}" ] || [ ! -x "${CLUSTER_BIN:?}/pg_basebackup" ] ||
-    [ ! -e "$("$CLUSTER_BIN/pg_config" --pkglibdir)/libpqwalreceiver.so" ]; then
-    echo 'SKIPPED: needs a cluster of the harness, pg_basebackup and the WAL receiver'
-    exit 77
-fi
-for library in ../../scripts/lib/{common,cluster}.sh ../harness/{assertions,wal_writer}.sh; do
-    # shellcheck source=/dev/null
-    . "$(dirname "${BASH_SOURCE[0]}")/$library"
-done
-STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
-standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@" -w -t 60 --log "$STANDBY/server.log"; }
-WAL_WRITER=
-clean_up() {
-    if [ -n "$WAL_WRITER" ]; then kill -CONT "$WAL_WRITER"; fi
-    standby_ctl stop -m immediate || true
-    rm -rf "$STANDBY"
-}
-on_exit clean_up
-
-run() { # STATEMENT...: runs them in one session, and prints results and errors.
-    sql -v VERBOSITY=verbose "${@/#/--command=}" 2>&1 || true
-}
-require_standbys() {
-    sql -c "ALTER SYSTEM SET synchronous_standby_names = '$1'" -c 'SELECT pg_reload_conf()' >/dev/null
-    wait_for t run "SELECT current_setting('synchronous_standby_names') = '$1'"
-    # The checkpointer updates the shared flag for synchronous standbys. It reloads the configuration before a checkpoint.
-    run CHECKPOINT
-}
-WAITING="FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'"
-start_waiting() { # STATEMENT...: starts them in the background, and returns once they wait for the standby.
-    run "$@" >"$STANDBY/result" &
-    WAITER=$!
-    wait_for t run "SELECT count(*) = 1 $WAITING"
-}
-check_waiter() {
-    wait "$WAITER"
-    check_match "$1" "$2" "$(cat "$STANDBY/result")"
-}
-NO_WAIT='SET idempotency.wait_timeout = 0'
-TIMED_OUT='55P03: timed out waiting for synchronous replication'
-DEBIT="SELECT debit_once(1, 'k', 100) -> 'balance'"
+. tests/harness/scenario.sh
+. tests/harness/wal_writer.sh
+[[ -x $CLUSTER_BIN/pg_basebackup && -e $("$PG_CONFIG" --pkglibdir)/libpqwalreceiver.so ]] ||
+    skip 'a standby needs pg_basebackup and the WAL receiver'
 
 export PGOPTIONS='-c statement_timeout=60s'
 sql >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
 INSERT INTO account VALUES (1, 1000), (2, 1000);
 CREATE FUNCTION effect(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1';
-SELECT begin_attempt('s', 'pay:v1', k, '1', '1 hour', md5(k)::uuid) FROM unnest('{completed,refused,unknown,reconciled}'::text[]) AS k;
+SELECT begin_attempt('s', 'pay:v1', k, '1', '1 hour', md5(k)::uuid)
+  FROM unnest('{completed,refused,unknown,reconciled}'::text[]) AS k;
 SELECT mark_attempt_unknown('s', 'pay:v1', 'reconciled', md5('reconciled')::uuid);
 SELECT accept_message('s', 'old');
 SQL
 
-# ---- Without a standby.
-WAL_WRITER=$(suspend_wal_writer sql)
-for access in auto spi; do
-    call="SELECT accept_message('s', 'asynchronous $access')"
-    lsn=$(run 'SET synchronous_commit = off' BEGIN 'SAVEPOINT s' "$call" 'SELECT pg_current_wal_insert_lsn()' COMMIT | tail -n 1)
-    check_match "a replay flushes an asynchronous commit, $access" $'^f\nt$' \
-        "$(run "SET idempotency.table_access = $access" "$call" "SELECT pg_current_wal_flush_lsn() > '$lsn'")"
-done
-kill -CONT "$WAL_WRITER"
-WAL_WRITER=
+# accept MESSAGE_ID: prints a statement that accepts the message, and returns 'first' or 'replay'.
+accept() { echo "SELECT CASE accept_message('s', '$1') WHEN true THEN 'first' WHEN false THEN 'replay' END"; }
 
-# ---- A healthy standby.
-chmod 755 "$STANDBY"
-if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
-as_server_user "$CLUSTER_BIN/pg_basebackup" --host "$PGHOST" --port "$PGPORT" --username "$PGUSER" \
-    --pgdata "$STANDBY/data" --write-recovery-conf --checkpoint fast --no-sync
-printf '%s\n' "unix_socket_directories = '$STANDBY'" >>"$STANDBY/data/postgresql.conf"
-printf '%s\n' "synchronous_standby_names = 'absent'" >>"$STANDBY/data/postgresql.auto.conf"
-standby_ctl start
-require_standbys '*'
-wait_for t run "SELECT sync_state = 'sync' FROM pg_stat_replication"
-for level in remote_write on remote_apply; do
-    call="SELECT accept_message('s', '$level')"
-    check_match "a replay succeeds at $level" $'^t\nf$' "$(run 'SET synchronous_commit = off' "$call" "SET synchronous_commit = $level" "$call")"
-done
-check_match 'the standby has applied that record, and never waits' '^f$' "$(PGHOST=$STANDBY run "$NO_WAIT" "$call")"
+# To show that a call would wait for the standby, most checks forbid waiting and expect a timeout.
+NO_WAIT='SET idempotency.wait_timeout = 0'
+TIMED_OUT='55P03: timed out waiting for synchronous replication'
+run_no_wait() { run -v VERBOSITY=verbose -c "$NO_WAIT" "$@"; }
 
-PGHOST=$STANDBY run 'SELECT pg_wal_replay_pause()' >/dev/null
-PGHOST=$STANDBY wait_for t run "SELECT pg_get_wal_replay_pause_state() = 'paused'"
-call="SELECT accept_message('s', 'paused')"
-start_waiting "$call" "$call" 'SET synchronous_commit = remote_apply' "$call"
-PGHOST=$STANDBY run 'SELECT pg_wal_replay_resume()' >/dev/null
-check_waiter 'remote_apply waits for a record that is only flushed' $'^t\nf\nf$'
-
-# Makes a session cache which transactions are replicated while two are still open: a prepared one, and its own.
-coproc SESSION { sql -v ON_ERROR_STOP=0 -v VERBOSITY=verbose 2>&1; }
-ask() {
-    local line
-    printf '%s;\n\\echo @\n' "$1" >&"${SESSION[1]}"
-    while read -r line <&"${SESSION[0]}" && [ "$line" != @ ]; do say "$line"; done
+# start_waiter COMMAND...: starts it in the background, and returns once it waits for the standby.
+FROM_WAITERS="FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'"
+start_waiter() {
+    "$@" >"$WORK/waiter" &
+    wait_for 1 run -c "SELECT count(*) $FROM_WAITERS"
 }
-run BEGIN 'SAVEPOINT s' "SELECT accept_message('s', 'prepared')" "PREPARE TRANSACTION 'open'" >/dev/null
-ask "BEGIN; SELECT accept_message('s', 'own')" >/dev/null
-run "SELECT accept_message('s', 'later')" >/dev/null
-ask "SELECT accept_message('s', 'old')" >/dev/null
-run "SELECT accept_message('s', 'latest')" >/dev/null
+set_synchronous_standbys() {
+    sql -c "ALTER SYSTEM SET synchronous_standby_names = '$1'" -c 'SELECT pg_reload_conf()' >/dev/null
+    wait_for "$1" run -c 'SHOW synchronous_standby_names'
+    # The checkpointer updates the shared flag for synchronous standbys. It reloads the configuration before a checkpoint.
+    sql -c CHECKPOINT
+}
 
-# ---- The standby is down.
-standby_ctl stop -m fast
-run 'SET synchronous_commit = local' "COMMIT PREPARED 'open'"
-ask "SET LOCAL synchronous_commit = local; COMMIT; $NO_WAIT"
-check_match 'a record known to be replicated needs no standby' '^f$' "$(ask "SELECT accept_message('s', 'old')")"
-for id in prepared own; do
-    check_match "the cache excludes the $id transaction" "$TIMED_OUT" "$(ask "SELECT accept_message('s', '$id')")"
+# ---- Without a standby. The WAL writer is suspended, so that it cannot flush an asynchronous commit.
+wal_writer=$(suspend_wal_writer sql)
+resume_wal_writer() {
+    if [ -n "$wal_writer" ]; then kill -CONT "$wal_writer"; fi
+    wal_writer=
+}
+on_exit resume_wal_writer
+for access in auto spi; do
+    call=$(accept "asynchronous $access")
+    lsn=$(sql -c 'SET synchronous_commit = off' -c 'BEGIN; SAVEPOINT s' -c "$call" \
+        -c 'SELECT pg_current_wal_insert_lsn()' -c COMMIT | tail -n 1)
+    check "$access: a replay flushes an asynchronous commit" $'replay\nflushed' \
+        "$(run -c "SET idempotency.table_access = $access" -c "$call" \
+            -c "SELECT 'flushed' WHERE pg_current_wal_flush_lsn() > '$lsn'")"
 done
-eval "exec ${SESSION[1]}>&-"
+resume_wal_writer
 
+# ---- With a healthy synchronous standby.
+STANDBY=$WORK
+standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@" -w -t 60 --log "$STANDBY/server.log"; }
+on_exit standby_ctl stop -m immediate
+if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
+as_server_user "$CLUSTER_BIN/pg_basebackup" --pgdata "$STANDBY/data" --write-recovery-conf --checkpoint fast --no-sync
+# The standby's own configuration names a synchronous standby that does not exist.
+printf '%s\n' "unix_socket_directories = '$STANDBY'" "synchronous_standby_names = 'absent'" >>"$STANDBY/data/postgresql.conf"
+standby_ctl start
+set_synchronous_standbys '*'
+wait_for sync run -c 'SELECT sync_state FROM pg_stat_replication'
+for level in remote_write on remote_apply; do
+    call=$(accept $level)
+    check "an asynchronous commit is replayed with synchronous_commit = $level" $'first\nreplay' \
+        "$(run -c 'SET synchronous_commit = off' -c "$call" -c "SET synchronous_commit = $level" -c "$call")"
+done
+check 'the standby replays an applied record without waiting' replay "$(run_no_wait -h "$STANDBY" -c "$(accept remote_apply)")"
+
+# The standby flushes WAL, but pauses applying it.
+sql -h "$STANDBY" -c 'SELECT pg_wal_replay_pause()' >/dev/null
+wait_for paused run -h "$STANDBY" -c 'SELECT pg_get_wal_replay_pause_state()'
+call=$(accept paused)
+start_waiter run -c "$call" -c "$call" -c 'SET synchronous_commit = remote_apply' -c "$call"
+sql -h "$STANDBY" -c 'SELECT pg_wal_replay_resume()' >/dev/null
+wait
+check 'with remote_apply, a replay waits until the record is applied' $'first\nreplay\nreplay' "$(cat "$WORK/waiter")"
+
+# in_session STATEMENTS: runs them in one long-lived session, and prints their results and errors.
+coproc SESSION { run -v ON_ERROR_STOP=0 -v VERBOSITY=verbose; }
+in_session() {
+    local line
+    printf '%s\n' "$1;" '\echo END' >&"${SESSION[1]}"
+    while read -r line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
+}
+# A replay makes the session cache which transactions are replicated. Two are still open at that time, although a later
+# one has committed: a prepared transaction, and the session's own.
+sql -c 'BEGIN; SAVEPOINT s' -c "$(accept prepared)" -c "PREPARE TRANSACTION 'open'" >/dev/null
+check 'the session accepts a new message' first "$(in_session "BEGIN; $(accept own)")"
+sql -c "$(accept later)" >/dev/null
+check 'the session replays an old message' replay "$(in_session "$(accept old)")"
+sql -c "$(accept latest)" >/dev/null
+
+# ---- The standby is down. The two open transactions commit without it.
+standby_ctl stop -m fast
+sql -c 'SET synchronous_commit = local' -c "COMMIT PREPARED 'open'"
+check 'the session commits without an error' '' "$(in_session "SET LOCAL synchronous_commit = local; COMMIT; $NO_WAIT")"
+check 'a record known to be replicated needs no standby' replay "$(in_session "$(accept old)")"
+check_match "a replay of the prepared transaction's record waits" "$TIMED_OUT" "$(in_session "$(accept prepared)")"
+check_match "a replay of the session's own record waits" "$TIMED_OUT" "$(in_session "$(accept own)")"
+say '\quit' >&"${SESSION[1]}"
+
+DEBIT="SELECT debit_once(1, 'k', 100)"
 CALLS=(
     "$DEBIT"
     "SELECT debit_request(1, 'k', 100)"
@@ -123,6 +119,7 @@ CALLS=(
     "SELECT accept_position('s', 'log', 5)"
     "SELECT accept_positions('s', 'log', '{5,5}')"
 )
+# These wait even with synchronous_commit = off.
 ALWAYS_SYNCHRONOUS=(
     "SELECT abandon_request('s', 'test:v1', 'k')"
     "SELECT abandon_request('s', 'test:v1', 'abandoned')"
@@ -133,53 +130,68 @@ ALWAYS_SYNCHRONOUS=(
     "SELECT reconcile_attempt('s', 'pay:v1', 'reconciled', 'completed', 'checked', '1')"
     "SELECT begin_attempt('s', 'pay:v1', 'completed', '1')"
 )
-# Several of these calls replay the transaction's own records, which must not wait.
-start_waiting "$NO_WAIT" BEGIN "${CALLS[@]}" "${ALWAYS_SYNCHRONOUS[@]}" COMMIT
-run "SELECT pg_terminate_backend(pid, 60000) $WAITING" >/dev/null
-check_waiter 'the first calls commit locally' 'has already committed locally'
+# One transaction makes all these calls, and is terminated while its commit waits. Its records are then visible, but not
+# replicated. Several of the calls replay the transaction's own records, which must not wait.
+start_waiter fails run_no_wait -c BEGIN -c "$(printf '%s;' "${CALLS[@]}" "${ALWAYS_SYNCHRONOUS[@]}")" -c COMMIT
+sql -c "SELECT pg_terminate_backend(pid, 60000) $FROM_WAITERS" >/dev/null
+wait
+check_match 'the first calls commit locally' 'has already committed locally' "$(cat "$WORK/waiter")"
 
+# The retries run in parallel, to save time.
 for access in auto spi; do
-    pids=()
     for call in "${CALLS[@]}"; do
-        check_match "$access: $call" "$TIMED_OUT" "$(run "SET idempotency.table_access = $access" "$NO_WAIT" "$call")" &
-        pids+=($!)
+        check_match "$access: a retry waits: $call" "$TIMED_OUT" \
+            "$(fails run_no_wait -c "SET idempotency.table_access = $access" -c "$call")" &
     done
     for call in "${ALWAYS_SYNCHRONOUS[@]}"; do
-        check_match "$access: $call" "$TIMED_OUT" "$(run "SET idempotency.table_access = $access" "$NO_WAIT" 'SET synchronous_commit = off' "$call")" &
-        pids+=($!)
+        check_match "$access: an asynchronous retry waits: $call" "$TIMED_OUT" \
+            "$(fails run_no_wait -c "SET idempotency.table_access = $access" -c 'SET synchronous_commit = off' -c "$call")" &
     done
-    for pid in "${pids[@]}"; do wait "$pid"; done
+    wait
 done
-check_match 'an owner who cannot read xmin waits too' "$TIMED_OUT" "$(run "$NO_WAIT" BEGIN 'CREATE ROLE restricted' \
-    'ALTER TABLE accepted_position OWNER TO restricted' 'REVOKE SELECT ON accepted_position FROM restricted' \
-    'GRANT SELECT (subscriber, stream, position) ON accepted_position TO restricted' "SELECT accept_position('s', 'log', 5)")"
-ADVANCE="SELECT accept_position('s', 'log', 6)"
-check_match 'a position that the transaction has passed waits' "$TIMED_OUT" \
-    "$(run "$NO_WAIT" BEGIN "$ADVANCE" "SELECT accept_position('s', 'log', 5)" ROLLBACK)"
-check_match '  but not the one that it has accepted' $'^t\nf$' "$(run "$NO_WAIT" BEGIN "$ADVANCE" "$ADVANCE" ROLLBACK)"
-check_match 'local does not wait' 'done$' "$(run "$NO_WAIT" 'SET synchronous_commit = local' "${CALLS[@]}" "SELECT 'done'")"
-check_match 'lookups do not wait' $'^completed\ncompleted\n5$' "$(run "$NO_WAIT" "SELECT state FROM find_request('1', 'debit:v1', 'k')" \
-    "SELECT state FROM find_attempt('s', 'pay:v1', 'completed')" "SELECT find_position('s', 'log')")"
-start_waiting "$DEBIT"
-run "SELECT pg_cancel_backend(pid) $WAITING" >/dev/null
-check_waiter 'a canceled wait is an error' '^ERROR:  57014'
-start_waiting "$DEBIT"
-require_standbys ''
-check_waiter 'clearing synchronous_standby_names ends the wait' '^900$'
 
-# A session reloads settings only between statements, so pause a DO block on the prepared transaction's lock.
-run BEGIN 'SELECT pg_advisory_xact_lock(1)' "PREPARE TRANSACTION 'pause'" >/dev/null
-run "$NO_WAIT" "DO \$\$ BEGIN PERFORM pg_advisory_lock(1); PERFORM accept_message('s', 'unreplicated'); END \$\$" >"$STANDBY/procedure" &
-PROCEDURE=$!
-wait_for t run "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'advisory'"
-require_standbys '*'
-run 'SET synchronous_commit = local' "SELECT accept_message('s', 'unreplicated')" "ROLLBACK PREPARED 'pause'" >/dev/null
-wait "$PROCEDURE"
-check_match 'a procedure that began before the standby was required waits' "$TIMED_OUT" "$(cat "$STANDBY/procedure")"
+RETRY_POSITION="SELECT accept_position('s', 'log', 5)"
+ADVANCE="SELECT 'accepted=' || accept_position('s', 'log', 6)"
+check_match "a retry waits even if the table's owner cannot read xmin" "$TIMED_OUT" \
+    "$(fails run_no_wait -c 'BEGIN; CREATE ROLE restricted;
+        ALTER TABLE accepted_position OWNER TO restricted;
+        REVOKE SELECT ON accepted_position FROM restricted;
+        GRANT SELECT (subscriber, stream, position) ON accepted_position TO restricted' -c "$RETRY_POSITION")"
+check_match 'a retry of a position that the transaction has passed waits' "$TIMED_OUT" \
+    "$(fails run_no_wait -c BEGIN -c "$ADVANCE" -c "$RETRY_POSITION")"
+check "a retry of the transaction's own position does not wait" $'accepted=true\naccepted=false' \
+    "$(run_no_wait -c BEGIN -c "$ADVANCE" -c "$ADVANCE" -c ROLLBACK)"
+check 'with synchronous_commit = local, no retry times out' '' \
+    "$(printf '%s;' 'SET synchronous_commit = local' "${CALLS[@]}" | run_no_wait -f - -o /dev/null)"
+check 'find_request does not wait' completed "$(run_no_wait -c "SELECT state FROM find_request('1', 'debit:v1', 'k')")"
+check 'find_attempt does not wait' completed "$(run_no_wait -c "SELECT state FROM find_attempt('s', 'pay:v1', 'completed')")"
+check 'find_position does not wait' 5 "$(run_no_wait -c "SELECT find_position('s', 'log')")"
 
-cluster_ctl restart -m immediate -w -t 60 --log "$CLUSTER/server.log"
-start_waiting BEGIN "$DEBIT" 'SELECT pg_current_xact_id_if_assigned() IS NULL' COMMIT
+start_waiter fails run -v VERBOSITY=sqlstate -c "$DEBIT"
+sql -c "SELECT pg_cancel_backend(pid) $FROM_WAITERS" >/dev/null
+wait
+check 'a canceled wait fails with query_canceled' 'ERROR:  57014' "$(cat "$WORK/waiter")"
+
+start_waiter run -c "$DEBIT"
+set_synchronous_standbys ''
+wait
+check 'clearing synchronous_standby_names ends the wait' '{"balance": 900}' "$(cat "$WORK/waiter")"
+
+# A session reloads settings only between statements. A prepared transaction's lock pauses a DO block, and meanwhile the
+# standby becomes required and another session accepts the block's message.
+sql -c 'BEGIN; SELECT pg_advisory_xact_lock(1)' -c "PREPARE TRANSACTION 'pause'" >/dev/null
+fails run_no_wait -c "DO \$\$ BEGIN PERFORM pg_advisory_lock(1); PERFORM accept_message('s', 'late'); END \$\$" >"$WORK/block" &
+wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"
+set_synchronous_standbys '*'
+sql -c 'SET synchronous_commit = local' -c "$(accept late)" -c "ROLLBACK PREPARED 'pause'" >/dev/null
+wait
+check_match 'a DO block that began before the standby was required waits' "$TIMED_OUT" "$(cat "$WORK/block")"
+
+# ---- The primary crashes, and the standby returns while a retry waits.
+restart_server immediate
+start_waiter run -c BEGIN -c "$DEBIT" -c "SELECT 'no xid' WHERE pg_current_xact_id_if_assigned() IS NULL" -c COMMIT
 standby_ctl start
-check_waiter 'after a crash a replay waits for the standby, without a transaction ID' $'^900\nt$'
+wait
+check 'after a crash, a replay waits without a transaction ID' $'{"balance": 900}\nno xid' "$(cat "$WORK/waiter")"
 standby_ctl promote
-check_match 'the promoted standby has the debit' '^900$' "$(PGHOST=$STANDBY run 'SELECT balance FROM account WHERE account_id = 1')"
+check 'the promoted standby has the debit' 900 "$(run -h "$STANDBY" -c 'SELECT balance FROM account WHERE account_id = 1')"
