@@ -9,97 +9,95 @@
 #   INSTALLATION       the pg_config of the script's copy of that server, without any of the extension's files
 #   LATER              the pg_config of pg_upgrade's target: UPGRADE_TO, the run's newest version, or the copy
 #   RELEASED_LIBRARY   the path of the release's library, or the reason why it could not be built
-set -euo pipefail
-HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-for library in common cluster; do
-    # shellcheck source=/dev/null
-    . "$HERE/../../scripts/lib/$library.sh"
-done
-: "${RELEASE:?}" "${TODAY:?}" "${INSTALLATION:?}"
-EARLIER=${RELEASE##*/}
-WORK=$(mktemp -d)
-on_exit rm -rf "$WORK"
-
-step() { printf -- '- %s\n' "$*"; }
-fail() {
-    printf 'FAILED: %s\n' "$*"
-    exit 1
-}
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../harness/assertions.sh"
-same() { # DESCRIPTION EXPECTED_FILE ACTUAL_FILE
-    diff "$2" "$3" || fail "$1 (< wanted, > got)"
-    step "$1"
-}
+. tests/harness/scenario.sh
+SCRIPTS=$("${INSTALLATION:?}" --sharedir)/extension
+LIBRARY=$("$INSTALLATION" --pkglibdir)/idempotency.so
+CURRENT_SCRIPTS=$("${TODAY:?}" --sharedir)/extension
+CURRENT_LIBRARY=$("$TODAY" --pkglibdir)/idempotency.so
+# The version numbers of the release and of the current sources.
+EARLIER=$(basename "${RELEASE:?}")
+CURRENT=$(sed -n "s/^default_version = '\(.*\)'/\1/p" "$CURRENT_SCRIPTS/idempotency.control")
+UPDATE='ALTER EXTENSION idempotency UPDATE'
 
 # ---- installing ----
 
-# replace FILE TARGET: installs FILE by rename, as package managers do, so that running sessions keep the old file.
-replace() {
-    cp "$1" "$2.new"
-    chmod a+r "$2.new"
+# install_file FILE TARGET: installs FILE by rename, as package managers do, so that running sessions keep the old file.
+install_file() {
+    install -m 644 "$1" "$2.new"
     mv "$2.new" "$2"
 }
-SCRIPTS=$("$INSTALLATION" --sharedir)/extension
-LIBRARY=$("$INSTALLATION" --pkglibdir)/idempotency.so
-TODAYS=$("$TODAY" --sharedir)/extension
-TODAYS_LIBRARY=$("$TODAY" --pkglibdir)/idempotency.so
-CURRENT=$(sed -n "s/^default_version = '\(.*\)'/\1/p" "$TODAYS/idempotency.control")
-
 # install_earlier [LIBRARY]: installs the release's SQL with LIBRARY, by default the current library.
 install_earlier() {
-    sed "s/^default_version = .*/default_version = '$EARLIER'/" "$TODAYS/idempotency.control" >"$WORK/control"
-    replace "$WORK/control" "$SCRIPTS/idempotency.control"
-    replace "$RELEASE/idempotency--$EARLIER.sql" "$SCRIPTS/idempotency--$EARLIER.sql"
-    replace "${1:-$TODAYS_LIBRARY}" "$LIBRARY"
+    sed "s/^default_version = .*/default_version = '$EARLIER'/" "$CURRENT_SCRIPTS/idempotency.control" >"$WORK/control"
+    install_file "$WORK/control" "$SCRIPTS/idempotency.control"
+    install_file "$RELEASE/idempotency--$EARLIER.sql" "$SCRIPTS/idempotency--$EARLIER.sql"
+    install_file "${1:-$CURRENT_LIBRARY}" "$LIBRARY"
 }
-# install_today: installs the current version. Like 'make install', it removes no file.
-install_today() {
+# Like 'make install', this removes no file.
+install_current() {
     local file
-    replace "$TODAYS_LIBRARY" "$LIBRARY"
-    for file in "$TODAYS"/idempotency*; do replace "$file" "$SCRIPTS/${file##*/}"; done
+    install_file "$CURRENT_LIBRARY" "$LIBRARY"
+    for file in "$CURRENT_SCRIPTS"/idempotency*; do install_file "$file" "$SCRIPTS/${file##*/}"; done
+}
+install_earlier_with_its_library() {
+    [ -e "${RELEASED_LIBRARY:-}" ] || skip "no library of $EARLIER: ${RELEASED_LIBRARY:-not built}"
+    install_earlier "$RELEASED_LIBRARY"
 }
 
 # ---- databases ----
 
 # Creates the roles that data.sql, replay.sql and the dumps refer to.
-make_roles() { sql -d postgres -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE ops' -c 'CREATE ROLE viewer'; }
+create_roles() { sql -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE ops' -c 'CREATE ROLE viewer'; }
 # Creates the owner role 'bank', which is not a superuser and is a member of the application's role.
-make_owner() { sql -d postgres -c 'CREATE ROLE bank LOGIN CREATEDB' -c 'GRANT app TO bank'; }
-# make_data DATABASE [OWNER]: creates a database with the installed version, and a record of every kind.
-make_data() {
-    sql -d postgres -c "CREATE DATABASE $1 TEMPLATE template0 OWNER ${2:-postgres}"
-    PGUSER=${2:-postgres} sql -d "$1" -f "$RELEASE/data.sql" >"$WORK/data" 2>&1 || { cat "$WORK/data"; fail "no data in $1"; }
+create_owner() { sql -c 'CREATE ROLE bank LOGIN CREATEDB' -c 'GRANT app TO bank'; }
+# database_with_records NAME [OWNER]: like new_database, with the installed version and a record of every kind.
+database_with_records() {
+    new_database "$@"
+    sql -U "${2:-postgres}" -f "$RELEASE/data.sql" >/dev/null
 }
-copy() { sql -d postgres -c "CREATE DATABASE $2 TEMPLATE $1 OWNER ${3:-postgres}"; }
-version() { sql -d "$1" -c "SELECT extversion FROM pg_extension WHERE extname = 'idempotency'"; }
+# copy_database SOURCE NAME [OWNER]: creates a copy, and makes it the default.
+copy_database() {
+    sql -d postgres -c "CREATE DATABASE $2 TEMPLATE $1 OWNER ${3:-postgres}"
+    PGDATABASE=$2
+}
+# restore_copy SOURCE NAME OWNER: like copy_database, but the owner uses pg_dump and pg_restore.
+restore_copy() {
+    new_database "$2" "$3"
+    "$CLUSTER_BIN/pg_dump" -U "$3" -Fc -d "$1" | "$CLUSTER_BIN/pg_restore" -U "$3" --exit-on-error -d "$2"
+}
+version_in() { sql -d "$1" -c "SELECT extversion FROM pg_extension WHERE extname = 'idempotency'"; }
+# Prints the version that each step of the update from the release reaches.
+update_steps() {
+    sql -c "SELECT unnest((string_to_array(path, '--'))[2:])
+        FROM pg_extension_update_paths('idempotency') WHERE source = '$EARLIER' AND target = '$CURRENT'"
+}
+# sync_grants [PSQL_ARGUMENT...]
+sync_grants() { sql "$@" -c 'SELECT idempotency_sync_grants()' >/dev/null; }
 # update_and_sync DATABASE: updates as the manual describes.
-update_and_sync() {
-    sql -d "$1" -1 -c "SET LOCAL lock_timeout = '30s'" -c 'ALTER EXTENSION idempotency UPDATE' \
-        -c 'SELECT idempotency_sync_grants()' >/dev/null
+update_and_sync() { sync_grants -d "$1" -1 -c "SET LOCAL lock_timeout = '30s'" -c "$UPDATE"; }
+
+# ---- checks ----
+
+# Like diff, but a difference is not an error.
+differences() { diff "$@" || [ $? = 1 ]; }
+# check_replays DATABASE [ROLE]: run it only once per database, because it also settles pending records.
+check_replays() {
+    # Some retries must be rejected, so their errors are compared too, without psql's file name and line number.
+    run -d "$1" -U "${2:-postgres}" -v ON_ERROR_STOP=0 -f "$RELEASE/replay.sql" | sed -E 's/^psql:[^ ]+ //' >"$WORK/replay"
+    check "$1: retries return the same results as in $EARLIER" '' "$(differences "$RELEASE/replay.out" "$WORK/replay")"
 }
 
-# replays DATABASE [ROLE]: checks that retries return the same results as in the release. Run it only once per database,
-# because it also settles pending records.
-replays() {
-    PGUSER=${2:-postgres} sql -v ON_ERROR_STOP=0 -d "$1" -f "$RELEASE/replay.sql" >"$WORK/replay" 2>&1
-    sed -E 's/^psql:[^ ]+ //' "$WORK/replay" >"$WORK/replay.out"
-    same "$1 answers as $EARLIER did" "$RELEASE/replay.out" "$WORK/replay.out"
-}
-
-# finish DATABASE...: ends each test. Checks that these databases survive a dump and restore by their owners with the
-# same privileges, and then that every role can be dropped as docs/permissions.md describes.
-finish() {
-    local database owner roles
+# check_restore_and_drop_roles DATABASE...: ends each test. Checks that these databases survive a dump and restore by
+# their owners with the same privileges, and then that every role can be dropped as docs/permissions.md describes.
+check_restore_and_drop_roles() {
+    local database owner roles first_user_oid=16384
     for database in "$@"; do
-        owner=$(sql -d "$database" -c "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = '$database'")
-        sql -d postgres -c "CREATE DATABASE ${database}_restored TEMPLATE template0 OWNER $owner"
-        PGUSER=$owner "$CLUSTER_BIN/pg_dump" -Fc -d "$database" |
-            PGUSER=$owner "$CLUSTER_BIN/pg_restore" --exit-on-error -d "${database}_restored"
+        owner=$(sql -d postgres -c "SELECT datdba::regrole FROM pg_database WHERE datname = '$database'")
+        restore_copy "$database" "${database}_restored" "$owner"
         check "$database: a restore has the same privileges" "$(privileges "$database")" "$(privileges "${database}_restored")"
     done
-    roles=$(sql -d postgres -c "SELECT string_agg(oid::regrole::text, ', ') FROM pg_roles WHERE oid >= 16384")
-    for database in $(sql -d postgres -c "SELECT datname FROM pg_database WHERE oid >= 16384"); do
+    roles=$(sql -c "SELECT string_agg(oid::regrole::text, ', ') FROM pg_roles WHERE oid >= $first_user_oid")
+    for database in $(sql -c "SELECT datname FROM pg_database WHERE oid >= $first_user_oid"); do
         sql -d "$database" >/dev/null <<SQL
 SELECT format('SET ROLE %s', c.relowner::regrole),
        format('SELECT %s.revoke_idempotency(role::regrole, NULL::text) FROM (SELECT DISTINCT role FROM %s) AS g',
@@ -109,10 +107,9 @@ REASSIGN OWNED BY $roles TO postgres;
 DROP OWNED BY $roles;
 SQL
     done
-    check 'every role can be dropped' '' "$(sql -d postgres -c "DROP ROLE $roles" 2>&1)"
-    echo ok
+    check 'every role can be dropped' '' "$(run -c "DROP ROLE $roles")"
 }
-# Prints the roles that may use each function and view.
+# privileges DATABASE: prints the roles that may use each function and view.
 privileges() {
     sql -d "$1" -c "SELECT DISTINCT o.privilege, a.grantee::regrole::text, a.is_grantable
         FROM idempotency_object() AS o, aclexplode(o.acl) AS a ORDER BY 1, 2, 3"
@@ -120,42 +117,38 @@ privileges() {
 
 # ---- a session that began before the update ----
 
-# Skips the test if the release's library could not be built.
-require_library() {
-    if [ -e "${RELEASED_LIBRARY:-}" ]; then return; fi
-    say "SKIPPED: no library of $EARLIER: ${RELEASED_LIBRARY:-not built}"
-    exit 77
-}
-
-# Opens a persistent session in the database 'live', and prepares its statements.
+# Opens a session in the default database, and prepares its statements. It reads from descriptor 7, and prints each
+# value as column=value. It continues after an error, which check_session then finds in its output.
 open_session() {
-    mkfifo "$WORK/session"
-    "$PSQL" -X -q -A -t -d live -f "$WORK/session" >"$WORK/answers" 2>&1 &
-    exec 7>"$WORK/session"
+    mkfifo "$WORK/input"
+    "$PSQL" -X -q -A -t --expanded -F = -f "$WORK/input" >>"$WORK/output" 2>&1 &
+    exec 7>"$WORK/input"
     cat >&7 <<'SQL'
-PREPARE debit AS SELECT debit_once(1, $1, 1) IS NOT NULL;
+PREPARE debit AS SELECT debit_once(1, $1, 1) IS NOT NULL AS debited;
 PREPARE run AS SELECT state, replayed, response FROM run_sql_once('shop', 'live:v1', $1, '{}', 'SELECT 7');
-PREPARE find AS SELECT state FROM find_request('shop', 'live:v1', $1);
-PREPARE attempt AS SELECT state FROM find_attempt('shop', 'charge:v1', 'a-done');
-PREPARE keys AS SELECT count(*) FROM idempotency_keys WHERE request_key = $1;
+PREPARE find AS SELECT state AS found FROM find_request('shop', 'live:v1', $1);
+PREPARE attempt AS SELECT state AS attempt FROM find_attempt('shop', 'charge:v1', 'a-done');
+PREPARE keys AS SELECT count(*) AS keys FROM idempotency_keys WHERE request_key = $1;
 SQL
+    ROUND=0
 }
-# check_session WHEN EXPECTED: executes the session's prepared statements with a reused key and with a new key.
-CALLS=0
+# check_session LABEL replayed=f|replayed=t: executes the session's statements with the key 'reused', and with a new key.
+# The second argument is the expectation for the key 'reused'.
 check_session() {
-    CALLS=$((CALLS + 1))
+    local reused="debited=t state=completed $2 response=7 found=completed"
+    local new='debited=t state=completed replayed=f response=7'
+    ROUND=$((ROUND + 1))
     cat >&7 <<SQL
-EXECUTE debit('live');
-EXECUTE run('live');
-EXECUTE find('live');
-EXECUTE debit('live $CALLS');
-EXECUTE run('live $CALLS');
+EXECUTE debit('reused');
+EXECUTE run('reused');
+EXECUTE find('reused');
+EXECUTE debit('new $ROUND');
+EXECUTE run('new $ROUND');
 EXECUTE attempt;
-EXECUTE keys('live');
-\echo call $CALLS
+EXECUTE keys('reused');
+\echo end
 SQL
-    wait_for "call $CALLS" grep -x "call $CALLS" "$WORK/answers"
-    check "a session from before, when: $1" "$2" "$(sed "0,/^call $((CALLS - 1))\$/d;/^call $CALLS\$/,\$d" <(say 'call 0' && cat "$WORK/answers") | paste -sd ' ')"
+    wait_for end tail -n 1 "$WORK/output"
+    check "$1" "$reused $new attempt=completed keys=2 end" "$(paste -sd ' ' "$WORK/output")"
+    : >"$WORK/output"
 }
-FIRST='t completed|f|7 completed t completed|f|7 completed 2'
-AGAIN='t completed|t|7 completed t completed|f|7 completed 2'

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Updates the package and then the extension while sessions have the release's library loaded. Their prepared statements
 # must keep working, and no concurrent call may fail.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-require_library
-make_roles
-install_earlier "$RELEASED_LIBRARY"
-make_data kept
-copy kept live
-sql -d live <<'SQL'
+. tests/upgrade/helpers.sh
+install_earlier_with_its_library
+create_roles
+database_with_records idle
+copy_database idle live
+
+# The load debits 3 from one of eight accounts, and calls run_sql_once. It draws from 1,000 keys, so some calls are retries.
+sql <<'SQL'
 INSERT INTO account SELECT n, 1000000 FROM generate_series(101, 108) AS n;
 CREATE SEQUENCE calls;
 CREATE TABLE failed (code text, message text);
@@ -27,36 +27,40 @@ cat >"$WORK/calls" <<'SQL'
 \set account random(101, 108)
 \set n random(1, 1000)
 SELECT call(format('SELECT debit_once(%s, %L, 3)', :account::int, 'load ' || :n::int));
-SELECT call(format('SELECT state FROM run_sql_once(''load'', ''load'' || chr(58) || ''v1'', %L, ''{}'', ''SELECT 1'')', 'k' || :n::int));
+SELECT call(format($$SELECT state FROM run_sql_once('load', 'load' || chr(58) || 'v1', %L, '{}', 'SELECT 1')$$, 'k' || :n::int));
 SQL
-# One load uses long-lived sessions, and the other reconnects for each transaction. Both are killed after the update.
-"$CLIENT_BIN/pgbench" -n -c 2 -T 120 -M prepared -f "$WORK/calls" live >"$WORK/load" 2>&1 &
-load=$!
-"$CLIENT_BIN/pgbench" -n -c 1 -C -T 120 -f "$WORK/calls" live >"$WORK/new_sessions" 2>&1 &
-new_sessions=$!
-on_exit kill $load $new_sessions
-run_more_calls() { # Waits until the load has made 100 more calls.
-    local wanted
-    wanted=$(($(sql -d live -c 'SELECT last_value FROM calls') + 100))
-    wait_for t sql -d live -c "SELECT last_value > $wanted FROM calls"
+"$CLIENT_BIN/pgbench" -n -c 2 -T 120 -M prepared -f "$WORK/calls" >>"$WORK/load" 2>&1 &
+long_lived=$!
+"$CLIENT_BIN/pgbench" -n -c 1 -T 120 --connect -f "$WORK/calls" >>"$WORK/load" 2>&1 &
+reconnecting=$!
+wait_for_100_calls() {
+    local before
+    before=$(sql -c 'SELECT last_value FROM calls')
+    wait_for t sql -c "SELECT last_value > $before + 100 FROM calls"
 }
 
 open_session
-check_session 'the first call' "$FIRST"
-run_more_calls
-install_today
-check_session 'the package was updated' "$AGAIN"
-run_more_calls
+check_session "prepared calls work with the release's library" replayed=f
+wait_for_100_calls
+
+install_current
+check_session 'the old session works after the package update' replayed=t
+wait_for_100_calls
+
 update_and_sync live
-check 'updated while calls run' "$CURRENT" "$(version live)"
-check_session 'the extension was updated' "$AGAIN"
-run_more_calls
-kill $load $new_sessions
-wait $load $new_sessions || true
-check 'no call has failed' '' "$(sql -d live -c 'SELECT code, message, count(*) FROM failed GROUP BY 1, 2')"
-check 'nor a session' '' "$(grep -hE 'ERROR|FATAL|aborted' "$WORK/load" "$WORK/new_sessions" | head -n 5)"
-check 'each debit was made once' 0 "$(sql -d live -c "SELECT 8000000 - 3 * (SELECT count(*) FROM request_result WHERE account_id > 100)
-    - (SELECT sum(balance) FROM account WHERE account_id > 100)")"
-update_and_sync kept
-replays kept
-finish live
+check 'the update succeeds under load' "$CURRENT" "$(version_in live)"
+check_session 'the old session works after the extension update' replayed=t
+wait_for_100_calls
+
+kill $long_lived $reconnecting
+wait $long_lived $reconnecting || true
+check 'no call of the load has failed' '' "$(sql -c 'SELECT code, message, count(*) FROM failed GROUP BY 1, 2')"
+check 'no session of the load has failed' '' "$(matching -m 5 -E 'ERROR|FATAL|aborted' "$WORK/load")"
+check 'each recorded debit was charged once' \
+    "$(sql -c 'SELECT 8 * 1000000 - 3 * count(*) FROM request_result WHERE account_id > 100')" \
+    "$(sql -c 'SELECT sum(balance) FROM account WHERE account_id > 100')"
+
+# The records that the release's library wrote are checked in the database that the load has not changed.
+update_and_sync idle
+check_replays idle
+check_restore_and_drop_roles live

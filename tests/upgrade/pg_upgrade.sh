@@ -1,53 +1,51 @@
 #!/usr/bin/env bash
 # Runs pg_upgrade to a server that has only the current extension's files. The cluster has a database on the release, an
 # updated one, and one created with the current version.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-make_roles
-make_owner
+. tests/upgrade/helpers.sh
+create_roles
+create_owner
 install_earlier
-make_data owned bank
-make_data earlier
-install_today
-make_data current
-copy earlier updated
-sql -d updated -c 'ALTER EXTENSION idempotency UPDATE'
+database_with_records owned bank
+database_with_records earlier
+install_current
+database_with_records current
+copy_database earlier updated_before
+sql -c "$UPDATE"
 cluster_ctl stop -m fast -w
 
-later=$("${LATER:?}" --bindir)
+old_bin=$CLUSTER_BIN
+new_bin=$("${LATER:?}" --bindir)
 # Some minor versions dump each column with a pg_attver option, which earlier minor versions reject. In that case,
 # upgrade to the same server version.
-if grep -q pg_attver "$CLUSTER_BIN/postgres" && ! grep -q pg_attver "$later/postgres"; then
-    [ -z "${UPGRADE_TO:-}" ] || fail "$later/postgres cannot restore this server's dumps"
-    later=$CLUSTER_BIN
+if grep -q pg_attver "$old_bin/postgres" && ! grep -q pg_attver "$new_bin/postgres"; then
+    [ -z "${UPGRADE_TO:-}" ] || die "$new_bin/postgres cannot restore this server's dumps"
+    new_bin=$old_bin
 fi
-mkdir "$CLUSTER/upgrade"
-if is_root; then chown "$SERVER_USER:" "$CLUSTER" "$CLUSTER/upgrade"; fi
-mv "$CLUSTER/data" "$CLUSTER/earlier"
 # Since PostgreSQL 18, initdb enables checksums by default. pg_upgrade needs the same setting in both clusters.
+new_major=$(pg_config_major "$new_bin/postgres")
 checksums=()
-if [[ $("$later/initdb" --help) = *--no-data-checksums* &&
-    $("$CLUSTER_BIN/initdb" --help) != *--no-data-checksums* ]]; then checksums=(--no-data-checksums); fi
-as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$later/initdb" --pgdata "$CLUSTER/data" --username postgres \
-    --auth trust --encoding UTF8 --locale C --no-sync "${checksums[@]}" >"$WORK/initdb" 2>&1 || { cat "$WORK/initdb"; exit 1; }
-(cd "$CLUSTER/upgrade" && as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$later/pg_upgrade" -U postgres --no-sync \
-    -b "$CLUSTER_BIN" -B "$later" -d "$CLUSTER/earlier" -D "$CLUSTER/data" -s "$CLUSTER/socket") >"$WORK/pg_upgrade" 2>&1 || {
-    tail -n 30 "$WORK/pg_upgrade"
-    find "$CLUSTER/data/pg_upgrade_output.d" -name '*.txt' -exec tail -n 20 {} + 2>/dev/null || true
-    fail 'pg_upgrade'
-}
-step "pg_upgrade to $("$later/postgres" --version)"
-grep -E '^(unix_socket|listen|timezone|max_prepared)' "$CLUSTER/earlier/postgresql.conf" >>"$CLUSTER/data/postgresql.conf"
-CLUSTER_BIN=$later cluster_ctl start -w -t 60 --log "$CLUSTER/server.log"
+if ((MAJOR < 18 && new_major >= 18)); then checksums=(--no-data-checksums); fi
 
-check 'what was not updated stays so' "$EARLIER" "$(version earlier)"
-check_match "  and the database's owner can no longer update it" 'must be owner of extension' \
-    "$(PGUSER=bank sql -d owned -c 'ALTER EXTENSION idempotency UPDATE' 2>&1)"
-copy earlier later
-replays earlier
-sql -d later -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()' >/dev/null
-replays later
-sql -d updated -c 'SELECT idempotency_sync_grants()' >/dev/null
-replays updated
-replays current
-CLUSTER_BIN=$later finish later updated
+# pg_upgrade needs a writable working directory. It leaves its reports behind only if it fails.
+in_cluster() { as_server_user env -i --chdir "$CLUSTER" PATH=/usr/bin:/bin LC_ALL=C "$@"; }
+print_reports() { find "$CLUSTER/data" -name '*.txt' -exec tail -n 20 {} +; }
+on_exit print_reports
+mv "$CLUSTER/data" "$CLUSTER/old"
+in_cluster "$new_bin/initdb" -D data -U postgres --auth trust --encoding UTF8 --locale C --no-sync "${checksums[@]}"
+in_cluster "$new_bin/pg_upgrade" -U postgres --no-sync -b "$old_bin" -B "$new_bin" \
+    -d "$CLUSTER/old" -D "$CLUSTER/data" -s "$CLUSTER/socket"
+grep -E '^(unix_socket|listen|timezone|max_prepared)' "$CLUSTER/old/postgresql.conf" >>"$CLUSTER/data/postgresql.conf"
+CLUSTER_BIN=$new_bin
+cluster_ctl start -w -t 60 --log "$CLUSTER/server.log"
+check_match "the upgraded cluster runs PostgreSQL $new_major" "^$new_major" "$(sql -c 'SHOW server_version')"
+
+check "pg_upgrade keeps the extension's version" "$EARLIER" "$(version_in earlier)"
+check_match "after pg_upgrade, the database's owner cannot update the extension" 'must be owner of extension' \
+    "$(fails sql -d owned -U bank -c "$UPDATE")"
+
+copy_database earlier updated_after
+sql -c "$UPDATE"
+sync_grants -d updated_after
+sync_grants -d updated_before
+for database in earlier updated_after updated_before current; do check_replays $database; done
+check_restore_and_drop_roles updated_after updated_before

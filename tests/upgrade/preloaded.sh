@@ -1,28 +1,30 @@
 #!/usr/bin/env bash
 # With shared_preload_libraries, all sessions use the release's library until the server restarts. Calls must keep
 # working, and an update that needs the new library must report that and change nothing.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-require_library
-make_roles
-install_earlier "$RELEASED_LIBRARY"
-sql -d postgres -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
-cluster_ctl restart -w
-make_data kept
-copy kept live
+. tests/upgrade/helpers.sh
+install_earlier_with_its_library
+create_roles
+sql -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
+restart_server fast
+database_with_records idle
+copy_database idle live
 open_session
-check_session 'the first call' "$FIRST"
-install_today
-check_session 'the package was updated' "$AGAIN"
-if sql -d live -c 'ALTER EXTENSION idempotency UPDATE' 2>"$WORK/error"; then
-    check 'updated before the restart' "$CURRENT" "$(version live)"
+check_session "prepared calls work with the release's library" replayed=f
+
+install_current
+check_session 'the old session works after the package update' replayed=t
+
+# The update can succeed before the restart only if it adds no C function.
+if error=$(run -c "$UPDATE"); then
+    check 'the update succeeds before the restart' "$CURRENT" "$(version_in live)"
 else
-    check 'the update asks for a restart' 1 "$(grep -c 'HINT: .*[Rr]estart the server' "$WORK/error")"
-    check 'and has changed nothing' "$EARLIER" "$(version live)"
+    check_match 'the failed update asks for a restart' 'HINT: .*[Rr]estart the server' "$error"
+    check 'the failed update keeps the version' "$EARLIER" "$(version_in live)"
 fi
-check_session 'the update was tried' "$AGAIN"
-cluster_ctl restart -w
-update_and_sync kept
-check 'updated after the restart' "$CURRENT" "$(version kept)"
-replays kept
-finish kept
+check_session 'the old session works after the attempt to update' replayed=t
+
+restart_server fast
+update_and_sync idle
+check 'the update succeeds after the restart' "$CURRENT" "$(version_in idle)"
+check_replays idle
+check_restore_and_drop_roles idle

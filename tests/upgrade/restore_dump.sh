@@ -1,13 +1,11 @@
 #!/usr/bin/env bash
 # Restores the release's archived dump into a new installation. Every retry must be a replay.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-make_roles
-install_today
-sql -d postgres -c 'CREATE DATABASE restored TEMPLATE template0'
+. tests/upgrade/helpers.sh
+create_roles
+install_current
+new_database restored
 # The dump sets transaction_timeout, which servers before PostgreSQL 17 do not have.
-sed '/^SET transaction_timeout = /d' "$RELEASE/dump.sql" >"$WORK/dump.sql"
-sql -d restored -f "$WORK/dump.sql" >/dev/null
-sql -d restored -c 'SELECT idempotency_sync_grants()' >/dev/null
-replays restored
-finish restored
+sed '/^SET transaction_timeout = /d' "$RELEASE/dump.sql" | sql -f - >/dev/null
+sync_grants -d restored
+check_replays restored
+check_restore_and_drop_roles restored

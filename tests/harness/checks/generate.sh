@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # 'make generate' derives the update script, and rejects each difference that it cannot derive.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/helpers.sh"
-cd "$WORK"
-mkdir -p src/error tests
+. tests/harness/checks/helpers.sh
+
+# A copy of the project's SQL has the version 9.10.0, and one more file, sql/part.sql. In the previous release, 9.9.0,
+# that file had the content of released.sql. Each check edits this content, and runs the generator.
+cd "$WORK" || exit
+mkdir -p src/error tests/upgrade/9.9.0
 cp -r "$ROOT"/{Cargo.toml,sql} .
 sed -i '0,/^version = .*/s//version = "9.10.0"/' Cargo.toml
 { cat "$ROOT/src/sql.rs" && echo '"../sql/part.sql"'; } >src/sql.rs
@@ -25,81 +26,117 @@ END $$;
 CREATE VIEW @extschema@.v AS SELECT 1 AS a;
 SQL
 cp released.sql sql/part.sql
-mkdir -p tests/upgrade/9.9.0
-sed -n 's/.*"\.\.\/\(sql\/.*\.sql\)".*/\1/p' src/sql.rs | xargs cat >tests/upgrade/9.9.0/idempotency--9.9.0.sql
+# An install script concatenates the files that src/sql.rs lists.
+grep -oP '"\.\./\Ksql/.*\.sql' src/sql.rs | xargs cat >tests/upgrade/9.9.0/idempotency--9.9.0.sql
 cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
 SCRIPT=sql/idempotency--9.9.0--9.10.0.sql
 
-generate() { python3 -B "$ROOT/scripts/generate" --root . "$@" 2>&1; }
-steps() { printf '%s\n' '-- Steps of the update from 9.9.0 that' "$@" '-- Derived definitions run here.' >sql/update/steps.sql; }
-# after SED_SCRIPT: edits the released SQL, and prints the error's last line or the start of each derived statement.
-after() {
-    sed -e "$1" released.sql >sql/part.sql
-    if generate >errors; then
-        grep -oE '^ *(.command.)?(CREATE|COMMENT|ALTER VIEW|LOCK)[A-Z ]* @extschema@[.a-z_]+' "$SCRIPT" |
-            sed -E '/TABLE ONLY/d; s/^ *|@extschema@\.//g; s/.command./guarded /' | paste -sd '|'
-    else
-        tail -n 1 errors
-    fi
+generate() { python3 -B "$ROOT/scripts/generate" --root . "$@"; }
+# Each of these three starts again from released.sql.
+edit() { sed "$1" released.sql >sql/part.sql; }
+add() { cat released.sql - <<<"$1" >sql/part.sql; }
+add_call() { add "CREATE VIEW @extschema@.w AS SELECT $1;"; }
+# manual_steps LINE...: writes the part of the update that is not derived.
+manual_steps() { lines '-- Steps of the update from 9.9.0 that' "$@" '-- Derived definitions run here.' >sql/update/steps.sql; }
+# Runs the generator, and prints the command and object of each derived statement, joined by '|'. A statement that runs
+# inside a DO block, quoted with $command$, is marked "guarded". The LOCK TABLE ONLY of the table checks is omitted.
+derived() {
+    generate
+    matching -oE '^ *(.command.)?(CREATE|COMMENT|ALTER VIEW|LOCK)[A-Z ]* @extschema@[.a-z_]+' "$SCRIPT" |
+        sed -e '/TABLE ONLY/d' -e 's/^ *//' -e 's/@extschema@\.//' -e 's/.command./guarded /' | paste -sd '|'
 }
+rejection() { fails generate | tail -n 1; }
+count_in_script() { matching -cF "$1" "$SCRIPT"; }
 
-check_match 'the steps of an earlier update are rejected' 'must begin with' "$(after '')"
-steps
-check 'no change' '' "$(after '')"
-check 'the files are current' '' "$(generate --check)"
-check 'layout is no change' '' "$(after "s/a + 1/a\n -- why\n + 1/; s/'A function'/'A '\n'function'/")"
-check 'a function body' 'CREATE OR REPLACE FUNCTION f' "$(after 's/a + 1/a + 2/')"
+check_match 'the steps of an earlier update are rejected' 'must begin with' "$(rejection)"
+manual_steps
+check 'unchanged SQL needs no statement' '' "$(derived)"
+check '--check accepts current files' '' "$(generate --check 2>&1)"
+edit "s/a + 1/a\n -- why\n + 1/; s/'A function'/'A '\n'function'/"
+check 'a change of layout needs no statement' '' "$(derived)"
+
+# Changes that the generator derives.
+edit 's/a + 1/a + 2/'
+check 'a new body replaces the function' 'CREATE OR REPLACE FUNCTION f' "$(derived)"
 cp released.sql sql/part.sql
-check 'a stale file names the command' "error: $SCRIPT is out of date: run 'make generate'" "$(generate --check)"
-check 'a comment in a stored body' 'CREATE OR REPLACE FUNCTION g' "$(after 's/this comment/this text/')"
-check '  is part of the script' 1 "$(grep -c 'stores this text' "$SCRIPT")"
-check '  which leaves the views of Citus alone' 0 "$(grep -c 'idempotency_distribute_views()' "$SCRIPT")"
-check 'a view is locked first' 'guarded ALTER VIEW v|CREATE OR REPLACE VIEW v' "$(after 's/1 AS a/1 AS a, 2 AS b/')"
-check '  and distributed again' 1 "$(grep -c 'idempotency_distribute_views()' "$SCRIPT")"
-check "a released table's comment" 'guarded COMMENT ON COLUMN t.a' "$(after "s/It''s/Its/")"
-check 'a new overload replaces nothing' 'CREATE FUNCTION g' "$(after '$ a CREATE FUNCTION @extschema@.g(a int4) RETURNS int4 RETURN 1;')"
-check 'a new C symbol requires the new library' 'CREATE FUNCTION idempotency_is_loaded|CREATE FUNCTION h' \
-    "$(after "\$ a CREATE FUNCTION @extschema@.h() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'h_9_10';")"
-check 'a new table' 'CREATE TABLE u' "$(after '$ a CREATE TABLE @extschema@.u ();')"
+check '--check rejects a stale file' "error: $SCRIPT is out of date: run 'make generate'" "$(fails generate --check)"
 
-calls() { after "\$ a CREATE VIEW @extschema@.w AS SELECT $1;"; }
-check 'an exact call' 'CREATE VIEW w' "$(calls "@extschema@.f(1, '{a, b}'::text[])")"
-check_match 'an uncast literal' 'argument 2 of f\(\) needs a cast' "$(calls "@extschema@.f(1, '{a, b}')")"
-check_match 'an uncast NULL' 'argument 1 of f\(\) needs a cast' "$(calls '@extschema@.f(NULL, ARRAY[1::text])')"
-check_match 'an omitted default' 'with all its arguments' "$(calls '@extschema@.f(1)')"
-check_match 'a call in dynamic SQL' 'argument 1 of idempotency_limit\(\) needs a cast' \
-    "$(calls "format('SELECT %I.idempotency_limit(%L)', 'a', 'b')")"
+edit 's/this comment/this text/'
+check 'a new comment in a stored body replaces the function' 'CREATE OR REPLACE FUNCTION g' "$(derived)"
+check 'the script has the new comment' 1 "$(count_in_script 'stores this text')"
+check 'unchanged views are not redistributed on Citus' 0 "$(count_in_script 'idempotency_distribute_views()')"
 
-check 'a new column' '-- Covers: TABLE t' "$(after 's/t (a int4)/t (a int4, b int4)/')"
-check 'an index on a released table' '-- Covers: INDEX i' "$(after '$ a CREATE INDEX i ON @extschema@.t (a);')"
-check 'another default' '-- Covers: FUNCTION f(int4, text[])' "$(after 's/abs(1)/2/')"
-check 'a removed view' '-- Covers: VIEW v' "$(after '/CREATE VIEW/d')"
-check 'a statement that defines nothing' '-- Covers: GRANT SELECT' "$(after '$ a GRANT SELECT ON @extschema@.t TO pg_monitor;')"
+edit 's/1 AS a/1 AS a, 2 AS b/'
+check 'a changed view is locked and replaced' 'guarded ALTER VIEW v|CREATE OR REPLACE VIEW v' "$(derived)"
+check 'a changed view is redistributed on Citus' 1 "$(count_in_script 'idempotency_distribute_views()')"
 
-steps '-- Covers: TABLE t' '-- Locks: t' 'ALTER TABLE @extschema@.t ADD b int4;'
-check 'a covered change' 'guarded LOCK TABLE t' "$(after 's/t (a int4)/t (a int4, b int4)/')"
-check '  runs its step' 1 "$(grep -c 'ADD b int4' "$SCRIPT")"
-check '  after checking the table' 1 "$(grep -cF "('@extschema@.t', true, '{{a,int4}}')" "$SCRIPT")"
-check_match 'a step without a change' 'remove TABLE t$' "$(after '')"
-steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
-check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(after 's/abs(1)/2/')"
+edit "s/It''s/Its/"
+check "a column's comment is updated" 'guarded COMMENT ON COLUMN t.a' "$(derived)"
+add 'CREATE FUNCTION @extschema@.g(a int4) RETURNS int4 RETURN 1;'
+check 'a new overload replaces nothing' 'CREATE FUNCTION g' "$(derived)"
+add "CREATE FUNCTION @extschema@.h() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'h_9_10';"
+check 'a new C symbol requires the new library' 'CREATE FUNCTION idempotency_is_loaded|CREATE FUNCTION h' "$(derived)"
+add 'CREATE TABLE @extschema@.u ();'
+check 'a new table is created' 'CREATE TABLE u' "$(derived)"
 
-# edition BODY...: adds the functions f1, f2 and so on to the SQL edition, and prints the generator's error.
-edition() {
+# A call must match its function's signature exactly, or a user's overload could capture it.
+add_call "@extschema@.f(1, '{a, b}'::text[])"
+check 'an exact call is accepted' 'CREATE VIEW w' "$(derived)"
+add_call "@extschema@.f(1, '{a, b}')"
+check_match 'an uncast literal is rejected' 'argument 2 of f\(\) needs a cast' "$(rejection)"
+add_call '@extschema@.f(NULL, ARRAY[1::text])'
+check_match 'an uncast NULL is rejected' 'argument 1 of f\(\) needs a cast' "$(rejection)"
+add_call '@extschema@.f(1)'
+check_match 'an omitted argument is rejected' 'with all its arguments' "$(rejection)"
+add_call "format('SELECT %I.idempotency_limit(%L)', 'a', 'b')"
+check_match 'an uncast %L is rejected' 'argument 1 of idempotency_limit\(\) needs a cast' "$(rejection)"
+
+# Changes that need a manual step. The error ends with the line that must declare the step.
+edit 's/t (a int4)/t (a int4, b int4)/'
+check 'a new column needs a step' '-- Covers: TABLE t' "$(rejection)"
+add 'CREATE INDEX i ON @extschema@.t (a);'
+check 'an index on a released table needs a step' '-- Covers: INDEX i' "$(rejection)"
+edit 's/abs(1)/2/'
+check 'a changed default needs a step' '-- Covers: FUNCTION f(int4, text[])' "$(rejection)"
+edit '/CREATE VIEW/d'
+check 'a removed view needs a step' '-- Covers: VIEW v' "$(rejection)"
+add 'GRANT SELECT ON @extschema@.t TO pg_monitor;'
+check 'a GRANT needs a step' '-- Covers: GRANT SELECT' "$(rejection)"
+
+manual_steps '-- Covers: TABLE t' '-- Locks: t' 'ALTER TABLE @extschema@.t ADD b int4;'
+edit 's/t (a int4)/t (a int4, b int4)/'
+check "the script locks a step's table" 'guarded LOCK TABLE t' "$(derived)"
+check 'the script runs the step' 1 "$(count_in_script 'ADD b int4')"
+check "the script checks the table's columns" 1 "$(count_in_script "('@extschema@.t', true, '{{a,int4}}')")"
+cp released.sql sql/part.sql
+check_match 'a step without a change is rejected' 'remove TABLE t$' "$(rejection)"
+
+manual_steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
+edit 's/abs(1)/2/'
+check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(derived)"
+
+# edition_functions BODY...: gives the SQL edition the functions f1, f2 and so on, with these bodies.
+edition_functions() {
     local n=0 body
     for body in "$@"; do
         echo "CREATE FUNCTION @extschema@.f$((++n))() RETURNS text RETURN $body;"
     done >sql/hosted/src/part.sql
-    generate || true
 }
-check_match 'a line comment in a literal' 'comment marker' "$(edition "'a -- b'")"
-check_match 'a block comment in a literal' 'comment marker' "$(edition "'/items/*'")"
+edition_functions "'a -- b'"
+check_match 'a literal with -- is rejected' 'comment marker' "$(fails generate)"
+edition_functions "'/items/*'"
+check_match 'a literal with /* is rejected' 'comment marker' "$(fails generate)"
 cat >sql/hosted/src/part.sql <<'SQL'
 CREATE FUNCTION @extschema@.f(a int4, b text[]) RETURNS int4
 LANGUAGE plpgsql AS $$ BEGIN RETURN a; END $$;
 SQL
-check_match 'a public body whose collation cannot be set is rejected' 'collation .* FUNCTION f\(' "$(generate || true)"
-edition 'f2()' 2 3
+check_match 'a public body whose collation cannot be set is rejected' 'collation .* FUNCTION f\(' "$(fails generate)"
+
+# In the previous release of the SQL edition, f1 calls f2, and nothing calls f3.
+edition_functions 'f2()' 2 3
+generate
 cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
-check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(edition 1)"
-check 'any other can be removed' '' "$(edition 1 2)"
+edition_functions 1
+check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(fails generate)"
+edition_functions 1 2
+check 'an uncalled function can be removed' '' "$(generate 2>&1)"
