@@ -1,8 +1,6 @@
 #!/usr/bin/env bash
 # Sets up three Citus nodes as docs/citus.md describes, and creates the benchmark's role and baseline tables.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/../cluster/nodes.sh"
+. tests/cluster/nodes.sh
 join_nodes "${WORKERS[@]:0:2}"
 create_extension
 distribute

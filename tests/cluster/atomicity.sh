@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # A call rolls back with its statement in every autocommit context, whether or not the functions are distributed.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
-join
+. tests/cluster/nodes.sh
+create_cluster
 distribute_tables
-ledger
-PGUSER=keeper setup <<'SQL'
+create_ledger
+export PGUSER=keeper
+
+# A row in before_row, after_row or at_commit triggers the call that its kind names. The kind 'failure' raises an error.
+setup <<'SQL'
 CREATE TABLE receipt (id int, response jsonb);
 SELECT create_distributed_table('receipt', 'id');
 CREATE FUNCTION failing_effect(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS
@@ -32,26 +33,34 @@ CREATE TRIGGER handle BEFORE INSERT ON before_row FOR EACH ROW EXECUTE FUNCTION 
 CREATE TRIGGER handle AFTER INSERT ON after_row FOR EACH ROW EXECUTE FUNCTION handle();
 CREATE CONSTRAINT TRIGGER handle AFTER INSERT ON at_commit INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION handle();
 SQL
-written() {
-    printf 'SELECT count(*) FROM %s;\n' accepted_message accepted_position request_result idempotency_record effect receipt | run | xargs
+row_counts() {
+    for table in accepted_message accepted_position request_result idempotency_record effect receipt; do
+        echo "SELECT count(*) AS $table FROM $table HAVING count(*) > 0;"
+    done | named run
 }
-# fails ARGUMENT...: the last psql command must raise P0001.
-fails() { check "fails: ${*: -1}" 'ERROR:  P0001' "$(as_keeper -v VERBOSITY=sqlstate "$@")"; }
+# check_raises PSQL_ARGUMENT...: P0001 is the SQLSTATE of RAISE, and of a debit that exceeds the balance.
+check_raises() { check "the statement fails: ${*: -1}" P0001 "$(sqlstate_of run "$@")"; }
 
 for functions in local distributed; do
-    if [ $functions = distributed ]; then distribute; fi
+    if [ $functions = distributed ]; then PGUSER=postgres distribute; fi
+    # The call for the first row succeeds, and then the second row fails the statement.
     for kind in condition constant batch position debit request attempt; do
-        fails -c "INSERT INTO after_row VALUES ('$kind'), ('failure')"
-        fails -c "INSERT INTO at_commit VALUES ('$kind'), ('failure')"
-        printf '%s\n' $kind failure | fails -c 'COPY before_row FROM STDIN'
+        check_raises -c "INSERT INTO after_row VALUES ('$kind'), ('failure')"
+        check_raises -c "INSERT INTO at_commit VALUES ('$kind'), ('failure')"
+        printf '%s\n' $kind failure | check_raises -c 'COPY before_row FROM STDIN'
     done
-    fails -c "INSERT INTO receipt VALUES (1, debit_once(1, 'values', 5000000))"
-    fails -c "PREPARE p (jsonb) AS SELECT \$1" -c "EXECUTE p(debit_once(1, 'argument', 5000000))"
-    fails -c "PREPARE p (text) AS SELECT \$1" -c "EXECUTE p(run_once('s', 'op:v1', 'k', '[\"s\", \"k\"]', 'failing_effect(jsonb)')::text)"
-    fails -c 'SET citus.function_opens_transaction_block = off' -c "SELECT debit_once(1, 'setting', 5000000)"
-    check "$functions functions: nothing was committed" '0 0 0 0 0 0' "$(written)"
+
+    # The call itself fails, after it has reserved its key.
+    check_raises -c "INSERT INTO receipt VALUES (1, debit_once(1, 'values', 5000000))"
+    check_raises -c "PREPARE p (jsonb) AS SELECT \$1" -c "EXECUTE p(debit_once(1, 'argument', 5000000))"
+    check_raises -c "PREPARE p (text) AS SELECT \$1" \
+        -c "EXECUTE p(run_once('s', 'op:v1', 'k', '[\"s\", \"k\"]', 'failing_effect(jsonb)')::text)"
+    check_raises -c 'SET citus.function_opens_transaction_block = off' -c "SELECT debit_once(1, 'setting', 5000000)"
+    check "with $functions functions, no table has rows" '' "$(row_counts)"
 done
-PGUSER=keeper setup -c "INSERT INTO after_row SELECT unnest('{condition, constant, batch, position, debit, request}'::text[]) FROM generate_series(1, 2)"
-check 'redeliveries are applied once' '3 1 1 1 1 2' "$(written)"
-ledger_holds 'afterwards'
-echo ok
+
+setup -c "INSERT INTO after_row
+    SELECT unnest('{condition, constant, batch, position, debit, request}'::text[]) FROM generate_series(1, 2)"
+check 'a call that is triggered twice is applied once' \
+    'accepted_message=3 accepted_position=1 request_result=1 idempotency_record=1 effect=1 receipt=2' "$(row_counts)"
+check_ledger 'at the end'

@@ -1,34 +1,37 @@
 #!/usr/bin/env bash
 # While the tables are partly distributed, a worker rejects calls that would use its local copy of a table.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
-join
-run >/dev/null <<'SQL'
+. tests/cluster/nodes.sh
+create_cluster
+
+# Only the tables for debits are distributed.
+setup <<'SQL'
 SELECT create_distributed_table('account', 'account_id');
 SELECT create_distributed_table('request_result', 'account_id', colocate_with => 'account');
 INSERT INTO account SELECT n, 1000 FROM generate_series(1, 10) AS n;
 SQL
-A=${WORKERS[0]}
-m="'0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f'"
-check 'accounts alone are distributed: a debit' '{"balance": 990}' "$(run -c "SELECT debit_once(1, 'k', 10)")"
-check '  its retry through a worker' '{"balance": 990}' "$(on "$A" -c "SELECT debit_once(1, 'k', 10)")"
-check 'a message, beside its foreign key' 995 "$(run -c "SELECT consume_once('s', $m, 1, 5)")"
-check '  its redelivery' '' "$(run -c "SELECT consume_once('s', $m, 1, 5)")"
-check '  one for no such account' 23503 "$(state_of "${NODES[0]}" "SELECT consume_once('s', md5('x')::uuid, 99, 5)")"
-check 'a key of run_sql_once' 'completed|f' "$(run -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
-check '  its retry' 'completed|t' "$(run -c "SELECT state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
-for call in "consume_once('s', $m, 1, 5)" "run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')" "find_request('s', 'sql:v1', 'k')" \
-    "reserve_request('s', 'sql:v1', 'k', '1')" "abandon_request('s', 'sql:v1', 'k')" "begin_attempt('s', 'sql:v1', 'k', '1')" \
-    "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 'log', 1)" "claim_stale_attempts(1)" "forget_scope('s')" \
+credit="consume_once('s', md5('m')::uuid, 1, 5)"
+request="state, replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')"
+attempt="begin_attempt('s', 'sql:v1', 'a', '1')"
+check 'the coordinator debits' '{"balance": 990}' "$(run -c "SELECT debit_once(1, 'k', 10)")"
+check 'a worker replays the debit' '{"balance": 990}' "$(on_worker -c "SELECT debit_once(1, 'k', 10)")"
+check 'the coordinator consumes a message' 995 "$(run -c "SELECT $credit")"
+check 'a redelivery returns NULL' '' "$(run -c "SELECT $credit")"
+check 'an unknown account violates the foreign key' 23503 "$(sqlstate_of run -c "SELECT consume_once('s', md5('x')::uuid, 99, 5)")"
+check 'the coordinator runs a request' 'state=completed replayed=f' "$(named run -c "SELECT $request")"
+check 'the coordinator replays the request' 'state=completed replayed=t' "$(named run -c "SELECT $request")"
+for call in "$credit" "$request" "$attempt" "find_request('s', 'sql:v1', 'k')" \
+    "reserve_request('s', 'sql:v1', 'k', '1')" "abandon_request('s', 'sql:v1', 'k')" "claim_stale_attempts(1)" \
+    "accept_message('s', 'm')" "accept_messages('s', '{m}')" "accept_position('s', 'log', 1)" "forget_scope('s')" \
     "purge_idempotency_batch(1)" "import_messages('s', 'SELECT 1, now()')" "rename_subscriber('s', 't')" \
     "import_requests('sql:v1', 'SELECT 1, 1, to_jsonb(1), to_jsonb(1), 200, now()')"; do
-    check "a worker rejects $call" 1 "$(PGUSER=keeper on "$A" -c "SELECT $call" | grep -c '^HINT: .*distribute_idempotency')"
+    check_match "a worker rejects $call" 'HINT: .*distribute_idempotency' "$(PGUSER=keeper fails on_worker -c "SELECT $call")"
 done
+
+# The records are distributed too, but the history and the secret of attempts are still local.
 setup -c "SELECT create_distributed_table('idempotency_record', 'scope')"
-check 'with records distributed, the worker replays' t "$(on "$A" -c "SELECT replayed FROM run_sql_once('s', 'sql:v1', 'k', '1', 'SELECT 1')")"
-check '  but rejects attempts, whose history and secret are local' 55000 "$(state_of "$A" "SELECT begin_attempt('s', 'sql:v1', 'a', '1')")"
+check 'a worker replays the request' 'state=completed replayed=t' "$(named on_worker -c "SELECT $request")"
+check 'a worker still rejects attempts' 55000 "$(sqlstate_of on_worker -c "SELECT $attempt")"
+
 distribute
-check 'distribute_idempotency() completes the set-up' '|acquired' \
-    "$(on "$A" -c "SELECT consume_once('s', $m, 1, 5), state FROM begin_attempt('s', 'sql:v1', 'a', '1')")"
-echo ok
+check 'after the full distribution, a worker handles messages and attempts' 'consume_once= state=acquired' \
+    "$(named on_worker -c "SELECT $credit, state FROM $attempt")"

@@ -1,8 +1,13 @@
 # shellcheck shell=bash
-# A mixed workload whose clients log each response and retry after errors. Call ledger and grant access to app first.
+# Background clients, which log each response in $WORK/responses.*, and run as long as $WORK/running exists.
+# Call create_ledger first. start_client also needs a grant for the role app.
 
-touch "$WORK/on" "$WORK/responses.0"
-trap 'rm -f "$WORK/on"; wait || true; rm -rf "$WORK"' EXIT
+touch "$WORK/running" "$WORK/responses.0"
+stop_clients() {
+    rm -f "$WORK/running"
+    wait
+}
+on_exit stop_clients
 CLIENTS=0
 
 # calls KEY NUMBER: prints the statements for one key. Depending on NUMBER, they run in transaction blocks or are
@@ -25,39 +30,42 @@ $commit $begin SELECT response FROM complete_attempt($scope, 'call:v1', $key, md
 $commit \\echo call:v1|$1|:response
 SQL
 }
-# start_client NODE PREFIX: clients with the same prefix send the same keys.
+# start_client NODE PREFIX: starts a client that sends six keys per session, and retries them after an error.
+# Clients with the same prefix send the same keys.
 start_client() {
     CLIENTS=$((CLIENTS + 1))
     (
         n=0
-        while [ -e "$WORK/on" ] && [ "$n" -lt 20000 ]; do
+        while [ -e "$WORK/running" ] && [ "$n" -lt 20000 ]; do
             for n in $(seq $((n + 1)) $((n + 6))); do calls "$2-$n" "$n"; done >"$WORK/calls.$CLIENTS"
             until PGUSER=app on "$1" -v VERBOSITY=verbose -f "$WORK/calls.$CLIENTS" >>"$WORK/responses.$CLIENTS"; do
-                [ -e "$WORK/on" ] || break
+                [ -e "$WORK/running" ] || break
             done
         done
     ) &
 }
-responses() { cat "$WORK"/responses.* | grep -E '^(debit|credit|accepted|load:v1|call:v1)\|' | sort -u; }
-await_progress() {
-    local wanted=$(($(responses | wc -l) + 60))
-    for _ in $(seq 600); do
-        if [ "$(responses | wc -l)" -ge $wanted ]; then return; fi
-        sleep 0.1
-    done
-    check 'clients make progress' '' "$(tail -n 5 "$WORK"/responses.*)"
+
+responses() { matching -hE '^(debit|credit|accepted|load:v1|call:v1)\|' "$WORK"/responses.* | sort -u; }
+response_count() { responses | wc -l; }
+has_responses() { [ "$(response_count)" -ge "$1" ]; }
+# await_responses COUNT: waits until the clients have received that many more responses.
+await_responses() { wait_for yes succeeds has_responses $(($(response_count) + $1)); }
+
+# check_responses WHEN
+check_responses() {
+    run -c "SELECT 'debit', request_key, response FROM request_result" \
+        -c "SELECT 'credit', message_id FROM processed_message" \
+        -c "SELECT 'accepted', message_id FROM accepted_message" \
+        -c 'SELECT operation, request_key, response FROM idempotency_record' | sort >"$WORK/stored"
+    check "$1, all $(response_count) received responses are stored" '' "$(responses | comm -23 - "$WORK/stored")"
 }
 # stop_and_check_load WHEN
 stop_and_check_load() {
-    rm "$WORK/on"
-    wait
-    ledger_holds "$1"
-    check "each of $(responses | wc -l) responses is the stored one" '' "$(comm -23 <(responses) <(run \
-        -c "SELECT 'debit', request_key, response FROM request_result" \
-        -c "SELECT 'credit', message_id FROM processed_message" \
-        -c "SELECT 'accepted', message_id FROM accepted_message" \
-        -c 'SELECT operation, request_key, response FROM idempotency_record' | sort))"
-    # Citus raises XX000 if a shard is split while it plans a statement.
-    check "clients saw only retryable errors ($(cat "$WORK"/responses.* | grep -c 'ERROR: '))" '' \
-        "$(cat "$WORK"/responses.* | grep -o 'ERROR: .*' | grep -vE '40001|40P01|could not find valid entry for shard' | sort -u)"
+    stop_clients
+    check_ledger "$1"
+    check_responses "$1"
+    # A serialization failure, a deadlock, or Citus's error for a shard that is split while it plans a statement.
+    local retryable='40001|40P01|could not find valid entry for shard'
+    matching -hiE '(error|fatal): ' "$WORK"/responses.* >"$WORK/errors"
+    check "all $(wc -l <"$WORK/errors") errors are retryable" '' "$(matching -vE "$retryable" "$WORK/errors")"
 }

@@ -2,39 +2,35 @@
 # 64 sessions on four nodes send the same key concurrently, which must produce one effect and consistent responses. This
 # covers a debit, a message and a custom effect, with both local and distributed functions. Then clients on several
 # nodes send colliding keys, and the ledger must balance.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
-join
+. tests/cluster/nodes.sh
+create_cluster
 distribute_tables
-ledger
+create_ledger
 
-# at_once CALL: runs CALL in 64 concurrent sessions, and prints each distinct result or SQLSTATE with its count.
+# at_once COMMAND...: runs COMMAND in 64 concurrent sessions, and prints each distinct result after its count.
 at_once() {
-    local n pids=()
-    rm -f "$WORK"/answer.*
-    for n in $(seq 64); do
-        state_of "${NODES[$((n % 4))]}" "$1" >"$WORK/answer.$n" &
-        pids+=($!)
-    done
-    wait "${pids[@]}"
-    cat "$WORK"/answer.* | sort | uniq -c | sed 's/^ *//'
+    for n in $(seq 64); do PGHOST=${NODES[n % 4]}/socket "$@" >"$WORK/result.$n" & done
+    wait
+    cat "$WORK"/result.* | tally
 }
-message="'0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f'"
-storm() { # LABEL ACCOUNT
-    check "$1: a debit, once" '64 {"balance": 999900}' "$(at_once "SELECT debit_once($2, 'storm', 100)")"
-    check "$1: a message, once" '63 redelivered
-1 999905' "$(at_once "SELECT coalesce(consume_once('$1', $message, $2, 5)::text, 'redelivered')" | sort -r)"
-    # shellcheck disable=SC2016
-    check "$1: an effect, once" "1" "$(at_once "SELECT state, response FROM run_once('$1', 'storm:v1', 'k', '[\"$1\", \"k\"]', 'effect(jsonb)')" | grep -c '^64 completed|')"
-    check "$1: and one row of it" 1 "$(run -c "SELECT count(*) FROM effect WHERE scope = '$1'")"
-    check "$1: a mismatch among them has no effect" '64 22023' "$(at_once "SELECT debit_once($2, 'storm', 101)")"
+storm() {
+    local scope=$1 account=$2
+    check "$scope debits all return the same balance" '64 {"balance": 999900}' \
+        "$(at_once run -c "SELECT debit_once($account, 'storm', 100)")"
+    check "only one $scope delivery credits the account" '1 999905 63 redelivered' \
+        "$(at_once run -c "SELECT coalesce(consume_once('$scope', md5('m')::uuid, $account, 5)::text, 'redelivered')")"
+    check_match "$scope requests all return the same response" '^64 completed\|[0-9]+$' \
+        "$(at_once run -c "SELECT state, response FROM run_once('$scope', 'storm:v1', 'k', '[\"$scope\", \"k\"]', 'effect(jsonb)')")"
+    check "the $scope effect has run once" 1 "$(count "effect WHERE scope = '$scope'")"
+    check "$scope debits of another amount are all mismatches" '64 22023' \
+        "$(at_once sqlstate_of run -c "SELECT debit_once($account, 'storm', 101)")"
 }
-storm plain 1
+storm local 1
 distribute
 storm distributed 2
-ledger_holds 'after the storm'
+check_ledger 'after the storm'
 
+# Eight clients on each of three nodes draw their keys from the same 300.
 # Each client rolls back debits only on a dedicated account. If concurrent transactions lock one row through a foreign
 # key, update it and roll back, PostgreSQL itself (without Citus or any extension) sometimes fails with 'new multixact
 # has more than one updating member'.
@@ -55,13 +51,10 @@ ROLLBACK;
 SQL
 pids=()
 for n in 0 1 2; do
-    PGHOST=${NODES[n]}/socket "${CLIENT_BIN:-$BIN}/pgbench" -n -M prepared -c 8 -j 1 -t 60 --max-tries 20 -D "node=$n" -f "$WORK/calls" spread >"$WORK/pgbench.$n" 2>&1 &
+    "$CLIENT_BIN/pgbench" -h "${NODES[n]}/socket" -n -M prepared -c 8 -t 60 --max-tries 20 -D "node=$n" -f "$WORK/calls" &
     pids+=($!)
 done
-for pid in "${pids[@]}"; do
-    wait "$pid" || { grep -h error "$WORK"/pgbench.*; echo 'FAILED: an error under load'; exit 1; }
-done
-ledger_holds 'after colliding keys'
-check 'nothing is left of what was rolled back' '0
-0' "$(run -c "SELECT count(*) FROM request_result WHERE request_key LIKE 'back %'" -c "SELECT count(*) FROM effect WHERE scope = 'back'")"
-echo ok
+for pid in "${pids[@]}"; do wait "$pid"; done
+check_ledger 'after colliding keys'
+check 'no rolled-back debit remains' 0 "$(count "request_result WHERE request_key LIKE 'back %'")"
+check 'no rolled-back effect remains' 0 "$(count "effect WHERE scope = 'back'")"

@@ -1,21 +1,22 @@
 #!/usr/bin/env bash
 # The set-up in docs/citus.md works, and the mistakes that it warns of have the results that it states.
-set -euo pipefail
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/nodes.sh"
-join
+. tests/cluster/nodes.sh
+create_cluster
 distribute
-{ recommended 'Example: tables' && recommended 'Example: effect'; } | setup
-setup -c 'GRANT SELECT, INSERT ON purchase, product TO app' -c 'INSERT INTO account VALUES (7, 1000)'
-{ recommended 'Example: contract' && echo "SELECT grant_idempotency('app', 'use', '{*}');"; } | PGUSER=keeper setup
-call=$(recommended 'Example: call')
-check_match 'the call is delegated' 'Node: host' "$(PGUSER=app run -c "EXPLAIN $call")"
-check '  runs once and is replayed on every node' 'f t t t' "$(PGUSER=app on_every_node -c "$call" | xargs)"
-check '  and has one effect' '7|lamp' "$(run -c 'SELECT tenant_id, item FROM purchase')"
+as_app() { PGUSER=app run "$@"; }
 
-# as_app STATEMENTS
-as_app() { PGUSER=app state_of "${NODES[0]}" "$1"; }
-debit_and_insert() { as_app "SELECT debit_once(7, '$1', 1); INSERT INTO $1 (tenant_id) VALUES (7) RETURNING tenant_id"; }
+# In the manual's example, tenant 7 buys a lamp through run_once.
+manual_sql 'Example: tables' | setup
+manual_sql 'Example: effect' | setup
+setup -c 'GRANT SELECT, INSERT ON purchase, product TO app' -c 'INSERT INTO account VALUES (7, 1000)'
+as_keeper -c "$(manual_sql 'Example: contract')" -c "SELECT grant_idempotency('app', 'use', '{*}')"
+call=$(manual_sql 'Example: call')
+check_match 'the call is delegated' 'Node: host' "$(as_app -c "EXPLAIN $call")"
+check 'the first call is not a replay' f "$(as_app -c "$call")"
+check 'all 4 nodes replay the call' '4 t' "$(PGUSER=app on_every_node -c "$call" | tally)"
+check 'the effect has run once' '7|lamp' "$(run -c 'SELECT tenant_id, item FROM purchase')"
+
+# Three mistakes: a table that is colocated with account by default, a serial column, and JSON that is built in RETURNING.
 setup <<'SQL'
 CREATE TABLE by_default (tenant_id bigint);
 SELECT create_distributed_table('by_default', 'tenant_id');
@@ -26,36 +27,29 @@ CREATE FUNCTION buy_in_sql(request jsonb) RETURNS jsonb LANGUAGE sql AS $$
     INSERT INTO purchase (tenant_id, item) VALUES (7, request->>'item') RETURNING jsonb_build_object('purchase_id', purchase_id)
 $$;
 SQL
-check 'a debit and an insert commit together' 7 "$(debit_and_insert purchase)"
-check '  but not with the default colocation' 25001 "$(debit_and_insert by_default)"
+# debit_and_insert TABLE [PSQL_ARGUMENT...]: does both in one transaction, and prints the new balance.
+debit_and_insert() { as_app -c "SELECT debit_once(7, '$1', 1); INSERT INTO $1 (tenant_id) VALUES (7)" "${@:2}"; }
+check 'a debit and an insert commit together' '{"balance": 999}' "$(debit_and_insert purchase)"
+check 'a colocated insert cannot share the transaction' 25001 "$(sqlstate_of debit_and_insert by_default)"
 setup -c "SELECT update_distributed_table_colocation('by_default', colocate_with => 'none')"
-check '  until the table is separated' 7 "$(debit_and_insert by_default)"
+check 'the insert works once its table is separated' '{"balance": 998}' "$(debit_and_insert by_default)"
 check_match 'a delegated effect cannot use a serial column' 'nextval.* not supported' \
-    "$(PGUSER=app run -c "SELECT run_sql_once('7', 'n:v1', 'k', '1', 'INSERT INTO numbered VALUES (7) RETURNING id')" || true)"
-check '  or build its response in RETURNING' 0A000 "$(as_app "SELECT run_once('7', 'sql:v1', 'k', '{}', 'buy_in_sql(jsonb)')")"
+    "$(fails as_app -c "SELECT run_sql_once('7', 'n:v1', 'k', '1', 'INSERT INTO numbered VALUES (7) RETURNING id')")"
+check 'building the response in RETURNING is not supported' 0A000 \
+    "$(sqlstate_of as_app -c "SELECT run_once('7', 'sql:v1', 'k', '{}', 'buy_in_sql(jsonb)')")"
 
+# A driver sends a debit and a failing statement in one batch, without BEGIN.
 printf '%s\n' '\startpipeline' "SELECT debit_once(7, 'batch', 1);" 'SELECT 1 / 0;' '\endpipeline' >"$WORK/batch"
-"${CLIENT_BIN:-$BIN}/pgbench" -n -M extended -t 1 -f "$WORK/batch" spread >"$WORK/batch.log" 2>&1 || true
-check_match 'a batch fails' 'division by zero' "$(cat "$WORK/batch.log")"
-check '  but its delegated call has committed' completed "$(run -c "SELECT state FROM find_request('7', 'debit:v1', 'batch')")"
+check_match 'the batch fails' 'division by zero' "$(fails "$CLIENT_BIN/pgbench" -n -M extended -t 1 -f "$WORK/batch")"
+check "the failed batch's delegated debit has committed" completed "$(key_state 7 debit:v1 batch)"
 
-# update_after FIRST: during a shard move, runs FIRST, a read and an update on a worker. Checks that the update
-# survives.
-n=0
-update_after() {
-    local target bystander pid
-    n=$((n + 1))
-    { read -r target && read -r bystander; } < <(other_workers "$(worker_of purchase 7)")
-    setup -c 'CALL citus_cleanup_orphaned_resources()'
-    hold "$(move purchase 7 "$target" block_writes)"
-    on "$bystander" -c BEGIN -c "$1" -c 'SELECT FROM purchase WHERE tenant_id = 7' \
-        -c "UPDATE purchase SET item = 'item $n' WHERE tenant_id = 7" -c COMMIT >/dev/null &
-    pid=$!
-    await "$bystander" "SELECT count(*) > 0 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
-    release COMMIT
-    wait "$pid"
-    check "a write survives a move after: ${1##*$'\n'}" "item $n" "$(run -c 'SELECT DISTINCT item FROM purchase')"
+# Citus can lose a write that follows a read during a shard move. The manual advises to lock or write the shard first.
+# read_and_update FIRST_STATEMENT NEW_ITEM
+read_and_update() {
+    setup -c BEGIN -c "$1" -c 'SELECT FROM purchase WHERE tenant_id = 7' \
+        -c "UPDATE purchase SET item = '$2' WHERE tenant_id = 7" -c COMMIT
 }
-update_after "$(recommended 'Lock a shard')"
-update_after 'UPDATE purchase SET item = item WHERE tenant_id = 7'
-echo ok
+during_move purchase 7 read_and_update "$(manual_sql 'Lock a shard')" desk
+check 'an update survives if the shard is locked first' desk "$(run -c 'SELECT DISTINCT item FROM purchase')"
+during_move purchase 7 read_and_update 'UPDATE purchase SET item = item WHERE tenant_id = 7' chair
+check 'an update survives if the shard is written first' chair "$(run -c 'SELECT DISTINCT item FROM purchase')"
