@@ -4,4 +4,4 @@ for module in pgoutput libpqwalreceiver; do
     [ -e "$("$PG_CONFIG" --pkglibdir)/$module.so" ] || skip "this server has no $module"
 done
 sql -d postgres -c "ALTER SYSTEM SET wal_level = 'logical'"
-restart_server
+restart_server fast

@@ -10,7 +10,7 @@ WORK=$(mktemp -d /tmp/idem.XXXXXX)
 on_exit rm -rf "$WORK"
 
 # run PSQL_ARGUMENT...: runs psql in PGDATABASE, and fails at the first error. Unlike 'sql', it prints errors and
-# warnings with the results, so that a check notices them.
+# warnings with the results, so that a check notices them. If "$(run ...)" fails, the error is in the server log.
 run() { sql "$@" 2>&1; }
 # sqlstate_of COMMAND...: prints the SQLSTATE with which a psql command, such as 'run -c ...', must fail.
 sqlstate_of() { fails "$@" -v VERBOSITY=sqlstate | sed -n 's/.*ERROR:  //p'; }
@@ -19,5 +19,5 @@ new_database() {
     sql -d postgres -c "CREATE DATABASE $1 TEMPLATE template0 OWNER ${2:-postgres}"
     export PGDATABASE=$1
 }
-# restart_server [SHUTDOWN_MODE]: also starts a server that was killed. The mode 'immediate' simulates a crash.
-restart_server() { cluster_ctl restart -m "${1:-fast}" -w -t 60 --log "$CLUSTER/server.log"; }
+# restart_server SHUTDOWN_MODE: also starts a server that was killed. The mode 'immediate' simulates a crash.
+restart_server() { cluster_ctl restart -m "$1" -w -t 60 --log "$CLUSTER/server.log"; }

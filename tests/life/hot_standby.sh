@@ -2,8 +2,7 @@
 # A hot standby replays retries, also on the direct access path, and rejects first calls with 25006. It detects table
 # changes made on the primary, and accepts first calls after promotion.
 . tests/harness/scenario.sh
-[ -x "$CLUSTER_BIN/pg_basebackup" ] || skip 'this server has no pg_basebackup'
-[ -e "$("$PG_CONFIG" --pkglibdir)/libpqwalreceiver.so" ] || skip 'this server has no walreceiver'
+. tests/harness/standby.sh
 READ_ONLY_TRANSACTION=25006
 new_database replicated
 sql >/dev/null <<'SQL'
@@ -14,17 +13,10 @@ SELECT state FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7');
 SQL
 
 # The standby starts from a base backup. 'run' still connects to the primary.
-STANDBY=$(mktemp -d /tmp/idem.XXXXXX)
-on_exit rm -rf "$STANDBY"
-standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@"; }
 on_standby() { run -h "$STANDBY" "$@"; }
 wait_for_standby() { wait_for t on_standby -c "SELECT pg_last_wal_replay_lsn() >= '$(run -c 'SELECT pg_current_wal_lsn()')'"; }
-if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
-as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/pg_basebackup" -h "$PGHOST" -p "$PGPORT" -U "$PGUSER" \
-    --pgdata "$STANDBY/data" --write-recovery-conf --wal-method stream --checkpoint fast --no-sync
-printf '%s\n' "unix_socket_directories = '$STANDBY'" 'hot_standby = on' >>"$STANDBY/data/postgresql.conf"
-on_exit standby_ctl stop -m immediate -w
-standby_ctl start -w -t 60 --log "$STANDBY/server.log" || die "$(tail -n 30 "$STANDBY/server.log")"
+create_standby
+standby_ctl start
 wait_for_standby
 check 'the standby is in recovery' t "$(on_standby -c 'SELECT pg_is_in_recovery()')"
 

@@ -2,6 +2,7 @@
 # On a hot standby or in a read-only transaction, a first call fails immediately with 25006, regardless of wait_timeout.
 # It must not wait for another transaction that holds the key. Retries of finished calls are replayed.
 . tests/harness/scenario.sh
+. tests/harness/standby.sh
 READ_ONLY_ERROR=25006
 
 # The calls with the key 'old' have finished.
@@ -89,14 +90,7 @@ check 'a read-only transaction can look up a held key, and finds no record' 0 \
     "$(run -c 'BEGIN READ ONLY' -c "SELECT count(*) FROM find_request('s', 'test:v1', 'held')")"
 
 # A standby that has replayed the holder's uncommitted writes.
-[[ -x $CLUSTER_BIN/pg_basebackup && -e $("$PG_CONFIG" --pkglibdir)/libpqwalreceiver.so ]] ||
-    skip 'a standby needs pg_basebackup and the WAL receiver'
-STANDBY=$WORK
-standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@" -w -t 60 --log "$STANDBY/server.log"; }
-on_exit standby_ctl stop -m immediate
-if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
-as_server_user "$CLUSTER_BIN/pg_basebackup" --pgdata "$STANDBY/data" --write-recovery-conf --checkpoint fast --no-sync
-echo "unix_socket_directories = '$STANDBY'" >>"$STANDBY/data/postgresql.conf"
+create_standby
 standby_ctl start
 wait_for t run -h "$STANDBY" -c "SELECT pg_is_in_recovery() AND pg_last_wal_replay_lsn() >= '$held_lsn'"
 PGHOST=$STANDBY test_every_call 'on a standby'

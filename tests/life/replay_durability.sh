@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
 # A call that reports a finished request waits until its record is flushed and replicated, on both access paths.
 . tests/harness/scenario.sh
+. tests/harness/standby.sh
 . tests/harness/wal_writer.sh
-[[ -x $CLUSTER_BIN/pg_basebackup && -e $("$PG_CONFIG" --pkglibdir)/libpqwalreceiver.so ]] ||
-    skip 'a standby needs pg_basebackup and the WAL receiver'
 
 export PGOPTIONS='-c statement_timeout=60s'
 sql >/dev/null <<'SQL'
@@ -55,13 +54,9 @@ done
 resume_wal_writer
 
 # ---- With a healthy synchronous standby.
-STANDBY=$WORK
-standby_ctl() { CLUSTER=$STANDBY cluster_ctl "$@" -w -t 60 --log "$STANDBY/server.log"; }
-on_exit standby_ctl stop -m immediate
-if is_root; then chown "$SERVER_USER:" "$STANDBY"; fi
-as_server_user "$CLUSTER_BIN/pg_basebackup" --pgdata "$STANDBY/data" --write-recovery-conf --checkpoint fast --no-sync
+create_standby
 # The standby's own configuration names a synchronous standby that does not exist.
-printf '%s\n' "unix_socket_directories = '$STANDBY'" "synchronous_standby_names = 'absent'" >>"$STANDBY/data/postgresql.conf"
+echo "synchronous_standby_names = 'absent'" >>"$STANDBY/data/postgresql.conf"
 standby_ctl start
 set_synchronous_standbys '*'
 wait_for sync run -c 'SELECT sync_state FROM pg_stat_replication'

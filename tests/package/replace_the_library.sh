@@ -50,7 +50,7 @@ for preloaded in '' idempotency; do
     check "a new session uses the $expected library" $expected "$(loaded_library)"
     close_session
 
-    restart_server
+    restart_server fast
     open_session
     check 'after a restart, a session uses the new library' new "$(loaded_library)"
     close_session
