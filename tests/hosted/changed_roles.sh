@@ -1,37 +1,37 @@
 #!/usr/bin/env bash
 # In both editions, an open session keeps its access, and gains none, when its roles are renamed or its login role is dropped.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
+# SQLSTATE 42501 is insufficient_privilege.
+. tests/hosted/lib/checks.sh
+PGOPTIONS+=' -c client_min_messages=error'
 
-export PGOPTIONS='-c search_path=idempotency -c client_min_messages=error'
-cat >"$WORK/session.sql" <<'SQL'
-SET ROLE :role;
-\setenv CHANGE :change
-\! "$PSQL" -X -q -U postgres -c "$CHANGE"
-SELECT state FROM run_sql_once('s', 'a:v1', gen_random_uuid()::text, '1', 'SELECT 1');
-SELECT state FROM begin_attempt('s', 'b:v1', gen_random_uuid()::text, '1');
-SQL
-export PSQL
-# session ROLE CHANGE: logs in as login, sets the role, and makes calls after another session has run CHANGE.
-session() {
-    as postgres -c 'DROP ROLE IF EXISTS login, renamed' -c 'CREATE ROLE login LOGIN IN ROLE app'
-    if [ "$1" = blanket ]; then as postgres -c 'GRANT blanket TO login'; fi
-    output login -v role="$1" -v change="$2" -f "$WORK/session.sql"
+# calls_after ROLE CHANGE [PSQL_ARGUMENT...]: connects as the new role login, and runs SET ROLE. Another session then
+# runs the statement CHANGE, and the first makes two calls.
+calls_after() {
+    run -U postgres -c 'DROP ROLE IF EXISTS login, renamed' -c 'CREATE ROLE login LOGIN IN ROLE app'
+    if [ "$1" = blanket ]; then run -U postgres -c 'GRANT blanket TO login'; fi
+    results -U login "${@:3}" -c "SET ROLE $1" -c "\\! '$PSQL' -X -q -U postgres -c '$2'" \
+        -c "SELECT state FROM run_sql_once('s', 'a:v1', gen_random_uuid()::text, '1', 'SELECT 1')" \
+        -c "SELECT state FROM begin_attempt('s', 'b:v1', gen_random_uuid()::text, '1')"
 }
-as postgres -c 'CREATE ROLE blanket'
+run -U postgres -c 'CREATE ROLE blanket'
 
 for edition in sql extension; do
-    new_database "$edition"
-    if [ $edition = sql ]; then install; else as tenant -c 'CREATE EXTENSION idempotency SCHEMA idempotency'; fi
-    as tenant -c "SELECT grant_idempotency('app', 'use', '{*}')" >/dev/null
-    is "$edition: the role is renamed" "$(session app 'ALTER ROLE app RENAME TO shop')" 'completed acquired'
-    as postgres -c 'ALTER ROLE shop RENAME TO app'
-    as postgres -c 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO blanket'
-    is "$edition: the login role is dropped" "$(session app 'DROP ROLE login')" 'completed acquired'
+    tenant_database $edition
+    install_edition $edition
+    grant app use
+    check "$edition: a renamed role keeps its access" 'completed acquired' "$(calls_after app 'ALTER ROLE app RENAME TO shop')"
+    run -U postgres -c 'ALTER ROLE shop RENAME TO app'
+
+    # The role blanket may execute every function, but has no access from grant_idempotency().
+    run -U postgres -c 'GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO blanket'
+    check "$edition: access survives dropping the login role" 'completed acquired' "$(calls_after app 'DROP ROLE login')"
     for role in app NONE; do
-        is "$edition: the login role is renamed under SET ROLE $role" "$(session $role 'ALTER ROLE login RENAME TO renamed')" 'completed acquired'
+        check "$edition: access survives renaming the login role under SET ROLE $role" 'completed acquired' \
+            "$(calls_after $role 'ALTER ROLE login RENAME TO renamed')"
     done
-    is "$edition: wholesale privileges give no access without the login role" "$(session blanket 'DROP ROLE login')" 42501
-    is "$edition: nor under a new name" "$(session blanket 'ALTER ROLE blanket RENAME TO quilt')" 42501
-    as postgres -c 'ALTER ROLE quilt RENAME TO blanket'
+    for change in 'DROP ROLE login' 'ALTER ROLE blanket RENAME TO quilt'; do
+        check "$edition: blanket gains no access from $change" 'ERROR:  42501' \
+            "$(fails calls_after blanket "$change" -v VERBOSITY=sqlstate)"
+    done
+    run -U postgres -c 'ALTER ROLE quilt RENAME TO blanket'
 done

@@ -1,37 +1,45 @@
 #!/usr/bin/env bash
 # Every call compresses a large body with lz4. Neither the caller's transaction nor a dump depends on lz4 afterwards.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
+. tests/hosted/lib/checks.sh
 
-if [ -n "$(output tenant -c 'SET default_toast_compression = lz4')" ]; then
-    say 'SKIPPED: the server was built without lz4'
-    exit 77
-fi
-is 'it installs' "$(PGOPTIONS='-c search_path=idempotency -c default_toast_compression=lz4' output tenant -f "$FILE")" ''
-export PGOPTIONS='-c search_path=idempotency -c default_toast_compression=pglz'
+methods=$(run -c "SELECT enumvals FROM pg_settings WHERE name = 'default_toast_compression'")
+[[ $methods = *lz4* ]] || skip 'the server was built without lz4'
+check 'the installer succeeds with lz4 as the default' '' "$(run -c 'SET default_toast_compression = lz4' -f "$INSTALLER")"
+
+# A caller whose default is pglz uses every function that stores a body.
+PGOPTIONS+=' -c default_toast_compression=pglz'
 BODY="to_jsonb(repeat('x', 8192))" TOKEN="md5('t')::uuid"
-as tenant -c 'INSERT INTO account VALUES (1, 0)' \
-    -c "SELECT configure_operation('a:v1', '{\"max_request_bytes\": 200000000, \"max_response_bytes\": 200000000}')" \
-    -c "SELECT FROM unnest('{completed,checkpoint,verdict}'::text[]) AS k, begin_attempt('s', 'a:v1', k, $BODY, '1 microsecond', $TOKEN)"
-is "the caller's setting is unchanged" "$(output tenant -1 \
-    -c "SELECT FROM run_sql_once('s', 'a:v1', 'run', $BODY, 'SELECT \$1')" \
-    -c "SELECT response FROM run_sql_once('s', 'a:v1', 'effect', $BODY, \$\$SELECT current_setting('default_toast_compression')\$\$)" \
-    -c "SELECT FROM reserve_request('s', 'a:v1', 'reserved', $BODY, '0')" -c "SELECT FROM complete_request('s', 'a:v1', 'reserved', $BODY)" \
-    -c "SELECT FROM complete_attempt('s', 'a:v1', 'completed', $TOKEN, $BODY)" \
-    -c "SELECT FROM checkpoint_attempt('s', 'a:v1', 'checkpoint', $TOKEN, 'p', $BODY)" \
-    -c "SELECT FROM reconcile_attempt('s', 'a:v1', 'verdict', 'completed', 'found', $BODY)" \
-    -c "SELECT FROM consume_once('s', $TOKEN, 1, 1, $BODY)" -c "SELECT FROM accept_message('s', 'one', $BODY)" \
-    -c "SELECT FROM accept_messages('s', '{batch}', ARRAY[$BODY])" -c 'SHOW default_toast_compression')" '"pglz" pglz'
-is 'all bodies use lz4' "$(output tenant -c "
-    SELECT method, count(*)
-      FROM (SELECT unnest(ARRAY[pg_column_compression(request), pg_column_compression(response), pg_column_compression(recovery_data)])
-              FROM idempotency_record
-            UNION ALL SELECT pg_column_compression(message) FROM accepted_message
-            UNION ALL SELECT pg_column_compression(message) FROM processed_message) AS c (method)
-     WHERE method IS NOT NULL GROUP BY 1")" 'lz4|14'
-is 'only the body of one function names lz4 in a dump' "$(dump | grep -i "lz4'\|compression lz4" | xargs -0)" \
-    "    RETURN set_config('default_toast_compression', 'lz4', true);"
+run <<SQL
+INSERT INTO account VALUES (1, 0);
+SELECT configure_operation('a:v1', '{"max_request_bytes": 200000000, "max_response_bytes": 200000000}');
+SELECT FROM unnest('{completed,checkpoint,verdict}'::text[]) AS k, begin_attempt('s', 'a:v1', k, $BODY, '1 microsecond', $TOKEN);
+SQL
+fields -1 -f - >"$WORK/settings" <<SQL
+SELECT FROM run_sql_once('s', 'a:v1', 'run', $BODY, 'SELECT \$1');
+SELECT response AS in_effect
+  FROM run_sql_once('s', 'a:v1', 'effect', $BODY, 'SELECT current_setting(''default_toast_compression'')');
+SELECT FROM reserve_request('s', 'a:v1', 'reserved', $BODY, '0');
+SELECT FROM complete_request('s', 'a:v1', 'reserved', $BODY);
+SELECT FROM complete_attempt('s', 'a:v1', 'completed', $TOKEN, $BODY);
+SELECT FROM checkpoint_attempt('s', 'a:v1', 'checkpoint', $TOKEN, 'p', $BODY);
+SELECT FROM reconcile_attempt('s', 'a:v1', 'verdict', 'completed', 'found', $BODY);
+SELECT FROM consume_once('s', $TOKEN, 1, 1, $BODY);
+SELECT FROM accept_message('s', 'one', $BODY);
+SELECT FROM accept_messages('s', '{batch}', ARRAY[$BODY]);
+SELECT current_setting('default_toast_compression') AS after;
+SQL
+check "the caller's setting is unchanged" 'in_effect="pglz" after=pglz' "$(<"$WORK/settings")"
+# The calls have stored 6 requests, 4 large responses, 1 checkpoint and 3 messages.
+check 'all bodies use lz4' 'method=lz4 count=14' "$(fields -c "
+    SELECT method, count(*) FROM (
+        SELECT unnest(ARRAY[pg_column_compression(request), pg_column_compression(response), pg_column_compression(recovery_data)])
+          FROM idempotency_record
+        UNION ALL SELECT pg_column_compression(message) FROM accepted_message
+        UNION ALL SELECT pg_column_compression(message) FROM processed_message) AS c (method)
+     WHERE method IS NOT NULL GROUP BY 1")"
+check 'a dump names lz4 only in one function body' "    RETURN set_config('default_toast_compression', 'lz4', true);" \
+    "$(dump | matching -iE "lz4'|compression lz4")"
 
 # The manual of earlier releases advised this statement.
-as tenant -c 'ALTER TABLE idempotency_record ALTER COLUMN response SET COMPRESSION lz4'
-is "a column's own method is no problem" "$(output tenant -c 'SELECT verify_idempotency()')$(install)" ''
+run -c 'ALTER TABLE idempotency_record ALTER COLUMN response SET COMPRESSION lz4'
+check "verification and the installer accept a column's own method" '' "$(problems; install)"

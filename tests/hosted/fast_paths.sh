@@ -1,106 +1,111 @@
 #!/usr/bin/env bash
-# reserve_request() and complete_request() handle a route's common case themselves, and leave every other case to the
-# general functions.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
+# reserve_request() and complete_request() have fast paths for a transaction with one new key. These bypass the general
+# functions idempotency_reserve() and idempotency_finish(), but must enforce the same rules.
+# SQLSTATE 22023 is invalid_parameter_value, 55000 is object_not_in_prerequisite_state.
+. tests/hosted/lib/checks.sh
 
 # Compatibility packages define such a function. The edition's calls must not resolve to it.
-as tenant -c "CREATE FUNCTION idempotency.concat(text, anyelement) RETURNS text LANGUAGE sql AS 'SELECT \$1'"
-is 'it installs' "$(install)" ''
-export PGOPTIONS='-c search_path=idempotency -c statement_timeout=60s'
-as postgres -c 'ALTER ROLE tenant SET track_functions = pl'
-as tenant >/dev/null <<'SQL'
+run -c "CREATE FUNCTION idempotency.concat(text, anyelement) RETURNS text LANGUAGE sql AS 'SELECT \$1'"
+install_edition sql
+PGOPTIONS+=' -c statement_timeout=60s'
+run -U postgres -c 'ALTER ROLE tenant SET track_functions = pl'
+run <<'SQL'
 SELECT configure_operation('kept:v1', '{"retention": "2 hours"}'),
        configure_operation('short:v1', '{"max_key_bytes": 3}'),
        configure_operation('small:v1', '{"max_request_bytes": 20, "max_response_bytes": 20}'),
        configure_operation('busy:v1', '{"transient_statuses": [429], "wait_timeout": "0"}');
 SQL
 
-# transaction STATEMENT...: runs the statements and COMMIT, and prints the results up to the first error.
-transaction() {
-    local statement arguments=()
-    for statement in BEGIN "$@" COMMIT; do arguments+=(-c "$statement"); done
-    output tenant "${arguments[@]}"
-}
-# reserve KEY [OPERATION [WAIT_TIMEOUT [REQUEST]]]
-reserve() { say "SELECT state FROM reserve_request('s', '${2:-a:v1}', '$1', '${4:-1}', ${3:-"'0'"})"; }
+# transaction STATEMENT...: runs the statements and COMMIT, and prints the results and the SQLSTATE of an error.
+transaction() { printf '%s;\n' BEGIN "$@" COMMIT | results -v VERBOSITY=sqlstate; }
+# These two print a statement. WAIT_TIMEOUT and RESPONSE are SQL expressions.
+# reserve KEY [OPERATION [WAIT_TIMEOUT]]
+reserve() { say "SELECT state FROM reserve_request('s', '${2:-a:v1}', '$1', '1', ${3:-"'0'"})"; }
 # complete KEY [OPERATION [RESPONSE [STATUS]]]
 complete() { say "SELECT state FROM complete_request('s', '${2:-a:v1}', '$1', ${3:-"'7'"}, ${4:-201})"; }
-GENERAL="SELECT 'general:' || count(*) FROM pg_stat_xact_user_functions
-          WHERE funcname IN ('idempotency_reserve', 'idempotency_finish') AND calls > 0"
-LONG="\"$(printf '%030d' 0)\""
+COMPLETE_CURRENT="SELECT state FROM complete_request('7')"
+CURRENT_KEY="SELECT 'current=' || request_key FROM current_request()"
+GENERAL_CALLS="SELECT 'general=' || count(*) FROM pg_stat_xact_user_functions
+    WHERE funcname IN ('idempotency_reserve', 'idempotency_finish') AND calls > 0"
 
-for wait in "'0'" NULL "'1 s'"; do
-    key=k${wait//\'/}
-    is "a first request needs no general function, wait_timeout $wait" \
-        "$(transaction "$(reserve "$key" a:v1 "$wait")" "$(complete "$key")" "$GENERAL")" 'acquired completed general:0'
+# The common case, with the keys k1 to k3.
+n=0
+for timeout in "'0'" NULL "'1 s'"; do
+    key=k$((++n))
+    check "a new key with wait_timeout $timeout needs no general function" 'acquired completed general=0' \
+        "$(transaction "$(reserve $key a:v1 "$timeout")" "$(complete $key)" "$GENERAL_CALLS")"
 done
-is 'its retry is replayed, also in a read-only transaction' "$(transaction 'SET TRANSACTION READ ONLY' \
-    "SELECT state, replayed, response, http_status FROM reserve_request('s', 'a:v1', 'k0', '1', '0')")" 'completed|t|7|201'
-is 'both results describe the stored record' "$(transaction \
-    "CREATE TEMP TABLE first AS SELECT * FROM reserve_request('s', 'kept:v1', 'k', '1', '0')" \
-    "CREATE TEMP TABLE last AS SELECT * FROM complete_request('s', 'kept:v1', 'k', '7', 201)" \
-    "SELECT f.replayed, l.replayed, l.response, l.http_status, l.expires_at - l.completed_at,
-            (f.created_at, l.created_at, l.completed_at) = (r.created_at, r.created_at, r.completed_at)
-       FROM first AS f, last AS l, find_request('s', 'kept:v1', 'k') AS r")" 'f|f|7|201|02:00:00|t'
-is 'without a retention, the response does not expire' "$(transaction "$(reserve forever)" \
-    "SELECT replayed, response, http_status, expires_at, completed_at >= created_at
-       FROM complete_request('s', 'a:v1', 'forever', '7', 201)")" 'acquired f|7|201||t'
-is "the caller's lock_timeout is restored" \
-    "$(transaction "SET LOCAL lock_timeout = '7s'" "$(reserve timeout)" 'SHOW lock_timeout' "$(complete timeout)")" 'acquired 7s completed'
+check 'a retry is replayed in a read-only transaction' 'state=completed replayed=t response=7 http_status=201' \
+    "$(fields -1 -c 'SET TRANSACTION READ ONLY' \
+        -c "SELECT state, replayed, response, http_status FROM reserve_request('s', 'a:v1', 'k1', '1', '0')")"
+check 'both calls return the stored record' 'replayed=f response=7 http_status=201 kept=02:00:00 same_times=t' "$(fields -c "
+    CREATE TEMP TABLE first AS SELECT * FROM reserve_request('s', 'kept:v1', 'k', '1', '0');
+    CREATE TEMP TABLE last AS SELECT * FROM complete_request('s', 'kept:v1', 'k', '7', 201);
+    SELECT f.replayed OR l.replayed AS replayed, l.response, l.http_status, l.expires_at - l.completed_at AS kept,
+           (f.created_at, l.created_at, l.completed_at) = (r.created_at, r.created_at, r.completed_at) AS same_times
+      FROM first AS f, last AS l, find_request('s', 'kept:v1', 'k') AS r")"
+check 'without a retention, a key never expires' 'state=acquired replayed=f response=7 http_status=201 expires_at= in_order=t' \
+    "$(fields -1 -c "$(reserve forever)" -c "
+        SELECT replayed, response, http_status, expires_at, completed_at >= created_at AS in_order
+          FROM complete_request('s', 'a:v1', 'forever', '7', 201)")"
+check "the caller's lock_timeout is restored" 'acquired 7s completed' \
+    "$(transaction "SET LOCAL lock_timeout = '7s'" "$(reserve timeout)" 'SHOW lock_timeout' "$(complete timeout)")"
 
-is 'the reservation is the current request until it is completed' "$(transaction "$(reserve current)" 'SELECT request_key FROM current_request()' \
-    "$(complete current)" 'SELECT count(*) FROM current_request()' "SELECT complete_request('7')")" 'acquired current completed 0 55000'
-is 'it cannot commit unfinished' "$(transaction "$(reserve open)")" 'acquired 55000'
-is 'a later reservation is counted from zero' "$(transaction "$(reserve one)" "$(complete one)" "$(reserve two)" \
-    "SELECT state FROM complete_request('7')")" 'acquired completed acquired completed'
-is 'two open reservations are both counted' "$(transaction "$(reserve outer)" "$(reserve inner)" "$(complete outer)" \
-    'SELECT request_key FROM current_request()' "SELECT state FROM complete_request('7')")" 'acquired acquired completed inner completed'
+# The fast paths keep track of the transaction's open reservations.
+check 'a reservation is current only until it is completed' 'acquired current=k completed count=0 ERROR:  55000' \
+    "$(fails transaction "$(reserve k)" "$CURRENT_KEY" "$(complete k)" \
+        "SELECT 'count=' || count(*) FROM current_request()" "$COMPLETE_CURRENT")"
+check 'an unfinished reservation cannot commit' 'acquired ERROR:  55000' "$(fails transaction "$(reserve open)")"
+check 'the next reservation becomes current' 'acquired completed acquired completed' \
+    "$(transaction "$(reserve one)" "$(complete one)" "$(reserve two)" "$COMPLETE_CURRENT")"
+check 'of two reservations, the unfinished one is current' 'acquired acquired completed current=inner completed' \
+    "$(transaction "$(reserve outer)" "$(reserve inner)" "$(complete outer)" "$CURRENT_KEY" "$COMPLETE_CURRENT")"
 # The effect divides by zero if its completion succeeds.
-is 'with a reservation open, an effect still cannot complete its own key' "$(transaction "$(reserve beside)" \
-    "SELECT state FROM run_sql_once('s', 'a:v1', 'effect', '1',
-                                    \$\$SELECT 1 / replayed::int FROM complete_request('s', 'a:v1', 'effect', '7')\$\$)")" 'acquired 55000'
-is 'a deleted reservation cannot be completed' \
-    "$(transaction "$(reserve deleted)" "DELETE FROM idempotency_record WHERE request_key = 'deleted'" "$(complete deleted)")" 'acquired 55000'
+check 'with a reservation open, an effect still cannot complete its own key' 'acquired ERROR:  55000' \
+    "$(fails transaction "$(reserve other)" "SELECT state FROM run_sql_once('s', 'a:v1', 'effect', '1',
+        \$\$SELECT 1 / replayed::int FROM complete_request('s', 'a:v1', 'effect', '7')\$\$)")"
+check 'a deleted reservation cannot be completed' 'acquired ERROR:  55000' \
+    "$(fails transaction "$(reserve gone)" "DELETE FROM idempotency_record WHERE request_key = 'gone'" "$(complete gone)")"
 
-for arguments in "' ', 'a:v1', 'k', '1'" "'s', 'a', 'k', '1'" "'s', 'accept:v1', 'k', '1'" "'s', 'a:v1', '', '1'" "'s', 'a:v1', 'k', NULL" \
-    "'s', 'a:v1', repeat('k', 256), '1'" "'s', 'small:v1', 'k', '$LONG'"; do
-    is "rejected: reserve_request($arguments)" "$(transaction "SELECT state FROM reserve_request($arguments, '0')")" 22023
+# In each call, one argument is invalid or violates the operation's contract.
+LONG="to_jsonb(repeat('x',30))"
+for arguments in "' ', 'a:v1', 'k', '1'" "'s', 'a', 'k', '1'" "'s', 'accept:v1', 'k', '1'" "'s', 'a:v1', '', '1'" \
+    "'s', 'a:v1', 'k', NULL" "'s', 'a:v1', repeat('k', 256), '1'" "'s', 'small:v1', 'k', $LONG" "'s', 'short:v1', 'long', '1'"; do
+    check "reserve_request rejects $arguments" 22023 "$(sqlstate_of run -c "SELECT reserve_request($arguments, '0')")"
 done
-is "so is a key that exceeds its contract's limit" "$(transaction "$(reserve long short:v1)")" 22023
-is 'so is a negative wait_timeout' "$(transaction "$(reserve k a:v1 "'-1 s'")")" 22023
-for arguments in "a:v1 NULL 200" "a:v1 '7' 99" "small:v1 '$LONG' 200"; do
+check 'a negative wait_timeout is rejected' 22023 "$(sqlstate_of run -c "$(reserve k a:v1 "'-1 s'")")"
+for arguments in "a:v1 NULL 200" "a:v1 '7' 99" "small:v1 $LONG 200"; do
     read -r operation response status <<<"$arguments"
-    is "rejected: complete_request with $arguments" \
-        "$(transaction "$(reserve k "$operation")" "$(complete k "$operation" "$response" "$status")")" 'acquired 22023'
+    check "complete_request rejects $arguments" 'acquired ERROR:  22023' \
+        "$(fails transaction "$(reserve k "$operation")" "$(complete k "$operation" "$response" "$status")")"
 done
-is 'a transient status is not stored' "$(transaction "$(reserve k busy:v1)" "$(complete k busy:v1 "'7'" 429)")" 'acquired 55000'
+check 'a transient status is not stored' 'acquired ERROR:  55000' \
+    "$(fails transaction "$(reserve k busy:v1)" "$(complete k busy:v1 "'7'" 429)")"
 
-# hold KEY [OPERATION]: a prepared transaction with the name KEY holds the key.
-hold() { as tenant -c "BEGIN; $(reserve "$@"); $(complete "$@"); PREPARE TRANSACTION '$1'" >/dev/null; }
-# reason STATEMENT: prints the constraint name of the statement's error.
-reason() { { as tenant -v VERBOSITY=verbose -c "$1" || true; } | sed -n 's/^CONSTRAINT NAME: *//p'; }
-hold held busy:v1
-is 'a held key is in progress' "$(reason "$(reserve held busy:v1)")" idempotency_in_progress
-is "also with the contract's wait_timeout" "$(reason "$(reserve held busy:v1 NULL)")" idempotency_in_progress
-as tenant -c "ROLLBACK PREPARED 'held'"
+# A prepared transaction holds the key. A wait_timeout of NULL selects that of the contract.
+hold held "$(reserve held busy:v1); $(complete held busy:v1)"
+for timeout in "'0'" NULL; do
+    check "with wait_timeout $timeout, a held key is in progress" 'CONSTRAINT NAME:  idempotency_in_progress' \
+        "$(fails run -v VERBOSITY=verbose -c "$(reserve held busy:v1 "$timeout")" | matching ^CONSTRAINT)"
+done
+run -c "ROLLBACK PREPARED 'held'"
 
-hold lost
-transaction "$(reserve lost a:v1 NULL)" "$(reserve next)" "SELECT state FROM complete_request('7')" >"$WORK/lost" &
+hold winner "$(reserve lost); $(complete lost)"
+transaction "$(reserve lost a:v1 NULL)" "$(reserve next)" "$COMPLETE_CURRENT" >"$WORK/lost" &
 await_lock
-as tenant -c "COMMIT PREPARED 'lost'"
+commit winner
 wait
-is 'a call that loses the race replays, and leaves no reservation open' "$(cat "$WORK/lost")" 'completed acquired completed'
+check 'a call that loses the race replays, and leaves no reservation open' 'completed acquired completed' "$(<"$WORK/lost")"
 
-as tenant -c "BEGIN; LOCK idempotency_record IN SHARE MODE; PREPARE TRANSACTION 'table'"
-transaction "$(reserve locked)" "SELECT state FROM complete_request('7')" 'SHOW lock_timeout' >"$WORK/locked" &
+hold table 'LOCK idempotency_record IN SHARE MODE'
+transaction "$(reserve locked)" "$COMPLETE_CURRENT" 'SHOW lock_timeout' >"$WORK/locked" &
 await_lock "waitstart < clock_timestamp() - interval '20 ms'"
-as tenant -c "COMMIT PREPARED 'table'"
+commit table
 wait
-is 'a locked table is not a key in progress' "$(cat "$WORK/locked")" 'acquired completed 0'
+check 'a call waits for a locked table, and restores lock_timeout to 0' 'acquired completed 0' "$(<"$WORK/locked")"
 
 # A lock timeout that fires as the lock is granted is reported later. This set_config() reports it after the insert.
-as postgres <<'SQL'
+run -U postgres <<'SQL'
 CREATE SCHEMA late;
 CREATE SEQUENCE late.calls;
 CREATE FUNCTION late.set_config(text, text, bool) RETURNS text LANGUAGE plpgsql AS $$
@@ -112,5 +117,5 @@ GRANT USAGE ON SCHEMA late TO tenant;
 GRANT USAGE, SELECT ON SEQUENCE late.calls TO tenant;
 ALTER FUNCTION reserve_request SET search_path = late, pg_catalog, idempotency;
 SQL
-is 'an insert that a late timeout rolls back is repeated' \
-    "$(transaction "$(reserve late)" "$(complete late)" 'SELECT last_value >= 2 FROM late.calls')" 'acquired completed t'
+check 'an insert that a late timeout rolls back is retried' 'acquired completed timed_out=true' \
+    "$(transaction "$(reserve late)" "$(complete late)" "SELECT 'timed_out=' || (last_value >= 2) FROM late.calls")"

@@ -69,5 +69,5 @@ def test_attempt_without_history_survives_a_crash(sh, start_server):
         # A large response takes the general path.
         (f"refuse_attempt('s', 'mail:v1', 'b', {token}, to_jsonb(repeat('x', 4000)))", "completed refused"),
     ]:
-        sh.run(CRASH_AFTER_CALL, f"SELECT idempotency.{call}")
+        assert "ERROR" not in sh.run(CRASH_AFTER_CALL, f"SELECT idempotency.{call}")
         assert sh.run('sql -c "$1"', stored).strip() == f"{states}|0|0"

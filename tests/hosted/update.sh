@@ -1,55 +1,68 @@
 #!/usr/bin/env bash
 # Running idempotency.sql updates version 0.2.0 in place, and a second run changes nothing.
-# shellcheck source=/dev/null
-. "$(dirname "${BASH_SOURCE[0]}")/lib/checks.sh"
+# SQLSTATE 42P07 is duplicate_table, 42501 is insufficient_privilege, 55000 is object_not_in_prerequisite_state.
+# Commands run as tenant, the owner of the database, unless they name another role.
+. tests/hosted/lib/checks.sh
 
-export PGOPTIONS='-c search_path=idempotency'
-as tenant -1 -f "$ROOT/tests/upgrade/0.2.0/hosted.sql"
-as tenant -c "SELECT grant_idempotency('app', 'use', '{*}')" -c 'GRANT EXECUTE ON FUNCTION find_request TO operator' \
-    -c 'INSERT INTO account VALUES (1, 1000)' -c "CREATE VIEW public.found AS SELECT state FROM find_request('s', 'a:v1', 'k')"
+# Version 0.2.0 is in use, with an access level, a grant on a single function, a dependent view and keys.
+run -1 -f tests/upgrade/0.2.0/hosted.sql
+grant app use
+run -c 'GRANT EXECUTE ON FUNCTION find_request TO operator' -c 'INSERT INTO account VALUES (1, 1000)' \
+    -c "CREATE VIEW public.found AS SELECT state FROM find_request('s', 'a:v1', 'k')"
 calls() {
-    output app -c "SELECT debit_once(1, 'k', 100)" -c "SELECT replayed, response FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')" \
-        -c "SELECT accept_message('s', 'm', '1')" -c "SELECT state FROM abandon_request('s', 'a:v1', 'abandoned')"
+    fields -U app -c "SELECT debit_once(1, 'k', 100) AS debit" \
+        -c "SELECT replayed, response FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')" \
+        -c "SELECT accept_message('s', 'm', '1') AS accepted" -c "SELECT state FROM abandon_request('s', 'a:v1', 'abandoned')"
 }
-is 'version 0.2.0 stores the keys' "$(calls)" '{"balance": 900} f|7 t abandoned'
+check 'version 0.2.0 stores the keys' 'debit={"balance": 900} replayed=f response=7 accepted=t state=abandoned' "$(calls)"
 # Version 0.2.0 allowed an unfinished reservation to commit in replica mode.
-as postgres -c 'SET session_replication_role = replica' -c "SELECT state FROM reserve_request('s', 'a:v1', 'pending', '1')"
+run -U postgres -c 'SET session_replication_role = replica' -c "SELECT state FROM reserve_request('s', 'a:v1', 'pending', '1')"
 
-as tenant -c 'CREATE TABLE accepted_position ()'
+run -c 'CREATE TABLE accepted_position ()'
 dump >"$WORK/before"
-is 'a failed update changes nothing' "$(install) $(dump | diff "$WORK/before" -)" '42P07 '
-as tenant -c 'DROP TABLE accepted_position'
+check 'an update fails if a new table name is taken' 42P07 "$(sqlstate_of install)"
+check 'a failed update changes nothing' '' "$(dump | diff_from "$WORK/before")"
+run -c 'DROP TABLE accepted_position'
 
-is "the previous manual's command updates it" "$(output tenant -1 -f "$FILE")" ''
-is 'the keys are replayed' "$(calls)" '{"balance": 900} t|7 f abandoned'
-is 'dependent objects remain' "$(output tenant -c 'TABLE public.found')" completed
-is 'a grantee gains the new functions of access use, and no others' \
-    "$(output app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)" -c "SELECT forget_scope('s')")" 'acquired t 42501'
-is 'a privilege on a single function remains, and is not extended' \
-    "$(output operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")" 'completed 42501'
-for call in "reserve_request('s', 'a:v1', 'pending', '1')" "complete_request('s', 'a:v1', 'pending', '1')" "run_sql_once('s', 'a:v1', 'pending', '1', 'SELECT 1')" \
-    "idempotency_end_effect('s', 'a:v1', 'pending', NULL, '1', 200)"; do
-    is "a committed pending record fails closed: $call" \
-        "$(output app -c BEGIN -c "SELECT state FROM reserve_request('s', 'a:v1', 'other', '1')" -c "SELECT $call")" 'acquired 55000'
+check 'the update succeeds with psql -1, as the old manual advised' '' "$(install -1)"
+check 'the keys are replayed' 'debit={"balance": 900} replayed=t response=7 accepted=f state=abandoned' "$(calls)"
+check 'dependent objects remain' completed "$(run -c 'TABLE public.found')"
+check 'app gains the new functions of level use' 'state=acquired accept_position=t' \
+    "$(fields -U app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)")"
+check 'app gains no function of another level' 42501 "$(sqlstate_of run -U app -c "SELECT forget_scope('s')")"
+check 'a privilege on a single function remains, and is not extended' 'completed ERROR:  42501' \
+    "$(until_error -U operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")"
+
+# A transaction with another reservation open must not mistake the committed reservation for its own.
+PENDING="'s', 'a:v1', 'pending'"
+for call in "reserve_request($PENDING, '1')" "complete_request($PENDING, '1')" "run_sql_once($PENDING, '1', 'SELECT 1')" \
+    "idempotency_end_effect($PENDING, NULL, '1', 200)"; do
+    check "a committed reservation is rejected: $call" 'acquired ERROR:  55000' \
+        "$(until_error -U app -c BEGIN -c "SELECT state FROM reserve_request('s', 'a:v1', 'other', '1')" -c "SELECT $call")"
 done
-is 'an operator can settle it' "$(output tenant -c "SELECT state FROM reconcile_attempt('s', 'a:v1', 'pending', 'completed', 'checked', '5')" \
-    -c "SELECT response FROM reserve_request('s', 'a:v1', 'pending', '1')")" 'completed 5'
+check 'the owner can reconcile a committed reservation' 'state=completed response=5' \
+    "$(fields -c "SELECT state FROM reconcile_attempt($PENDING, 'completed', 'checked', '5')" \
+        -c "SELECT response FROM reserve_request($PENDING, '1')")"
 
+# Saves the privileges, except operator's single grant, for the comparison with a new installation.
 privileges() { dump -s -n idempotency | grep -E '^(GRANT|REVOKE) ' | grep -v 'TO operator;$'; }
 privileges >"$WORK/privileges"
 
-as tenant -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
+run -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
 dump >"$WORK/updated"
-is 'a second run changes nothing' "$(install)$(dump | diff "$WORK/updated" -)" ''
+check 'a second run changes nothing, not even a revoked privilege' '' "$(install; dump | diff_from "$WORK/updated")"
 
 dump -s -x -n idempotency >"$WORK/definitions"
-new_database fresh
-is 'the result equals a new installation' "$(install)$(dump -s -x -n idempotency | diff "$WORK/definitions" -)" ''
-as tenant -c "SELECT grant_idempotency('app', 'use', '{*}')"
-is 'so do the privileges' "$(privileges | diff "$WORK/privileges" -)" ''
+tenant_database fresh
+install_edition sql
+check 'a new installation has the same definitions' '' "$(dump -s -x -n idempotency | diff_from "$WORK/definitions")"
+grant app use
+check 'a new installation has the same privileges' '' "$(privileges | diff_from "$WORK/privileges")"
 
-as tenant -d hosted -c "SELECT define_operation('a:v1', retention => '30 days')"
-as postgres -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
-dump -d hosted | as tenant -d restored >/dev/null
-is 'a dump restores with its grants, and can be updated' \
-    "$(PGDATABASE=restored install)$(output app -d restored -c "SELECT replayed, expires_at > now() FROM reserve_request('s', 'a:v1', 'k', '1')")" 't|t'
+# The updated database, hosted, is dumped and restored.
+run -d hosted -c "SELECT define_operation('a:v1', retention => '30 days')"
+run -U postgres -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
+dump -d hosted | run -d restored
+check 'a restored database can be updated' '' "$(install -d restored)"
+check 'a restore keeps grants, keys and retentions' 'replayed=t expires=t' \
+    "$(fields -U app -d restored -c "SELECT replayed, expires_at > now() AS expires FROM reserve_request('s', 'a:v1', 'k', '1')")"

@@ -1,35 +1,63 @@
 # shellcheck shell=bash
-# Set-up and assertions for the scripts of tests/hosted. The role tenant owns the database and has no special privileges.
-# shellcheck disable=SC2034
-set -euo pipefail
-ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd -P)
-FILE=$ROOT/sql/hosted/idempotency.sql
-# shellcheck source=/dev/null
-. "$ROOT/scripts/lib/common.sh"
-# shellcheck source=/dev/null
-. "$ROOT/tests/harness/assertions.sh"
-WORK=$(mktemp -d)
-trap 'rm -rf "$WORK"' EXIT
+# Many helpers have optional arguments.
+# shellcheck disable=SC2120
+#
+# The start of the scripts in tests/hosted, which test the SQL edition. It creates the database hosted with the empty
+# schema idempotency, and three roles without special privileges: tenant, app and operator.
+# tenant owns the database, and is the default user. The superuser is postgres.
+. tests/harness/scenario.sh
+INSTALLER=sql/hosted/idempotency.sql
 
-# as ROLE PSQL_ARGUMENT...: runs psql as ROLE, and fails at the first error.
-as() { "$PSQL" -X -q -A -t -v ON_ERROR_STOP=1 -v VERBOSITY=sqlstate -U "$@" 2>&1; }
-# output ROLE PSQL_ARGUMENT...: prints all results on one line, with the SQLSTATE in place of an error.
-output() { { as "$@" || true; } | sed '/^$/d; s/.*ERROR:  //' | paste -sd ' ' -; }
-# is DESCRIPTION ACTUAL EXPECTED
-is() {
-    if [ "$2" != "$3" ]; then die "$1: got '$2', expected '$3'"; fi
-    say "ok: $1"
+# results PSQL_ARGUMENT...: like 'run', but prints all rows and messages on one line, without psql's file positions.
+results() { run -v VERBOSITY=terse "$@" | sed '/^$/d; s/^psql:[^ ]* //' | paste -sd ' ' -; }
+# fields PSQL_ARGUMENT...: like 'results', but prints each value as column=value.
+fields() { results --expanded -F = "$@"; }
+# until_error PSQL_ARGUMENT...: a statement must fail. Prints the results before it, and its SQLSTATE.
+until_error() { fails results "$@" -v VERBOSITY=sqlstate; }
+# sqlstates ROLE STATEMENT...: runs every statement in one session, and prints the distinct SQLSTATEs. A statement that
+# succeeds adds 00000.
+sqlstates() {
+    local statement arguments=()
+    for statement in "${@:2}"; do arguments+=(-c "$statement" -c '\echo :SQLSTATE'); done
+    run -U "$1" -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate -o /dev/null "${arguments[@]}" | sed 's/^ERROR:  //' | sort -u
 }
-# install [SCHEMA]: runs idempotency.sql with that search_path. Prints the SQLSTATE if it fails.
-install() { PGOPTIONS="-c search_path=${1:-idempotency}" output tenant -f "$FILE"; }
-new_database() {
-    as postgres -d postgres -c "CREATE DATABASE $1 OWNER tenant TEMPLATE template0"
-    export PGDATABASE=$1
-    as tenant -c 'CREATE SCHEMA idempotency' -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
+
+# tenant_database NAME: like 'new_database', but tenant is the owner, and the schema idempotency exists.
+tenant_database() {
+    PGUSER=postgres new_database "$1" tenant
+    run -c 'CREATE SCHEMA idempotency' -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
 }
-dump() { "$CLUSTER_BIN/pg_dump" -U tenant "$@" | grep -vE '^\\(un)?restrict '; }
+# install [PSQL_ARGUMENT...]: installs or updates the SQL edition, and prints all notices and warnings.
+install() { PGOPTIONS='-c search_path=idempotency' results -f "$INSTALLER" "$@"; }
+# install_edition sql|extension
+install_edition() {
+    if [ "$1" = sql ]; then
+        check 'the SQL edition installs without a message' '' "$(install)"
+    else
+        run -c 'CREATE EXTENSION idempotency SCHEMA idempotency'
+    fi
+}
+# grant ROLE ACCESS_LEVEL [ROLE ACCESS_LEVEL]...: grants each level for all scopes.
+grant() { results -c "$(printf "SELECT idempotency.grant_idempotency('%s', '%s', '{*}');" "$@")"; }
+problems() { run -c 'SELECT problem FROM verify_idempotency()'; }
+# Prints a call, with NULL arguments, of each SECURITY DEFINER function other than the trigger functions.
+definer_calls() {
+    sql -c "SELECT format('SELECT FROM %s(%s)', proname,
+                          (SELECT string_agg('NULL::' || t::regtype, ', ') FROM unnest(proargtypes) AS t))
+              FROM pg_proc WHERE pronamespace = 'idempotency'::regnamespace AND prosecdef AND prorettype <> 'trigger'::regtype"
+}
+
+# Omits the lines with a random key, so that dumps can be compared.
+dump() { "$CLUSTER_BIN/pg_dump" "$@" | grep -vE '^\\(un)?restrict '; }
+# diff_from FILE: prints how standard input differs from FILE. A difference is not an error.
+diff_from() { diff "$1" - || [ $? = 1 ]; }
+
+# hold NAME STATEMENTS: runs them in a prepared transaction, which keeps its locks until 'commit NAME'.
+hold() { run -c "BEGIN; $2; PREPARE TRANSACTION '$1'"; }
+commit() { run -c "COMMIT PREPARED '$1'"; }
 # await_lock [CONDITION]: waits until a session waits for a lock that meets the condition on pg_locks.
-await_lock() { wait_for t as tenant -c "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND ${1:-true}"; }
+await_lock() { wait_for t run -c "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND ${1:-true}"; }
 
-as postgres -c 'CREATE ROLE tenant LOGIN' -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE operator LOGIN'
-new_database hosted
+run -c 'CREATE ROLE tenant LOGIN' -c 'CREATE ROLE app LOGIN' -c 'CREATE ROLE operator LOGIN'
+export PGUSER=tenant PGOPTIONS='-c search_path=idempotency'
+tenant_database hosted
