@@ -39,7 +39,7 @@ row_counts() {
     done | named run
 }
 # check_raises PSQL_ARGUMENT...: P0001 is the SQLSTATE of RAISE, and of a debit that exceeds the balance.
-check_raises() { check "the statement fails: ${*: -1}" P0001 "$(sqlstate_of run "$@")"; }
+check_raises() { check "the statement fails: ${*: -1}" 'ERROR:  P0001' "$(fails run -v VERBOSITY=sqlstate "$@")"; }
 
 for functions in local distributed; do
     if [ $functions = distributed ]; then PGUSER=postgres distribute; fi

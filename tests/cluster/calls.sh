@@ -168,7 +168,7 @@ for node in "$COORDINATOR" "${WORKERS[0]}"; do
     check 'the failed commit leaves no record' '' "$(key_state a r:v1 open)"
 done
 
-# From here on, Citus delegates each call to the worker that stores its key.
+# From here on, Citus can delegate a call to the worker that stores its key.
 distribute
 check_match 'a call in the select list is delegated' 'Node: host' "$(run -c "EXPLAIN SELECT $debit")"
 check_match 'a call in FROM is delegated' 'Node: host' "$(run -c "EXPLAIN SELECT state FROM $pay")"
@@ -178,6 +178,7 @@ done
 check 'an earlier key is still replayed' '{"balance": 900}' "$(call "$debit")"
 check 'a delegated mismatch fails' 22023 "$(sqlstate_of call "debit_once(1, 'far', 8)")"
 check 'a delegated overdraft fails' P0001 "$(sqlstate_of call "debit_once(1, 'much', 80000)")"
+# Citus does not delegate these calls.
 for invalid in "debit_once(NULL, 'k', 1)" "consume_once('s', $id, NULL, 1)" "accept_message(NULL, 'm')" \
     "* FROM find_request(request_key => 'k', operation => 'pay:v1', scope => NULL::varchar)"; do
     check "a null scope is rejected: $invalid" 22023 "$(sqlstate_of call "$invalid")"

@@ -47,9 +47,10 @@ start_client() {
 
 responses() { matching -hE '^(debit|credit|accepted|load:v1|call:v1)\|' "$WORK"/responses.* | sort -u; }
 response_count() { responses | wc -l; }
-has_responses() { [ "$(response_count)" -ge "$1" ]; }
+# Prints yes, or else the clients' last lines, which wait_for reports if they stall.
+has_responses() { if [ "$(response_count)" -ge "$1" ]; then echo yes; else tail -n 5 "$WORK"/responses.*; fi; }
 # await_responses COUNT: waits until the clients have received that many more responses.
-await_responses() { wait_for yes succeeds has_responses $(($(response_count) + $1)); }
+await_responses() { wait_for yes has_responses $(($(response_count) + $1)); }
 
 # check_responses WHEN
 check_responses() {

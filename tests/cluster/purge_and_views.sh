@@ -157,8 +157,8 @@ SQL
 check_match 'turning reconciliation off warns' 'Affected attempts: 60' \
     "$(as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')" | matching DETAIL)"
 check 'the attempts no longer raise an alert' 'attention=0 stale_attempts=0 needs_reconciliation=f' \
-    "$(PGUSER=keeper named on_worker -c "SELECT count(*) AS attention FROM idempotency_attention WHERE operation = 'note:v1'" \
-        -c "SELECT stale_attempts, needs_reconciliation('note:v1') FROM idempotency_metrics WHERE operation = 'note:v1'")"
+    "$(PGUSER=keeper named on_worker -c "SELECT (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1') AS attention,
+        (SELECT stale_attempts FROM idempotency_metrics WHERE operation = 'note:v1'), needs_reconciliation('note:v1')")"
 
 # Of the 40 expired attempts, 4 are locked.
 hold "UPDATE idempotency_record SET hint = NULL WHERE scope = '1'"

@@ -1,19 +1,23 @@
 # shellcheck shell=bash
 # Assertions for the shell tests. Each prints its description. A failure also prints both values and ends the test.
 #
-# Any command that fails also ends the test, even in "$(...)", <(...) or a background function, whose status 'set -e'
+# A command that fails also ends the test, even in "$(...)", <(...) or a background function, whose status 'set -e'
 # alone would lose. Prefix a command that must fail with 'fails', and append '|| true' to one that may fail.
+# Bash reports no error inside a condition, for a subshell's own 'exit', or for a program that '&' starts directly.
+#
 # 'make demo' uses this file, also with the bash 3.2 of macOS.
 set -Eeuo pipefail
 # Failures are reported on a copy of standard error, which the caller of the failed command may have redirected.
 exec 19>&2
 trap 'end_test $?' ERR
+# Only the first subshell that fails can read this line. A second signal could interrupt the clean-up.
+exec 18<<<''
 end_test() {
     local frame=0
     printf 'The test ends with status %s from: %s\n' "$1" "$BASH_COMMAND" >&19
     while caller $((frame++)); do :; done >&19
-    # In a subshell, 'exit' would end only the subshell. The signal is not trapped, so bash cleans up and dies.
-    if [ "${BASHPID:-$$}" != $$ ]; then kill -USR1 $$; fi
+    # In a subshell, 'exit' would end only the subshell. The signal is not trapped, so bash cleans up and dies at once.
+    if [ "${BASHPID:-$$}" != $$ ] && read -r -u 18; then kill -USR1 $$; fi
     exit "$1"
 }
 

@@ -13,7 +13,7 @@ on_exit rm -rf "$WORK"
 # warnings with the results, so that a check notices them. If "$(run ...)" fails, the error is in the server log.
 run() { sql "$@" 2>&1; }
 # sqlstate_of COMMAND...: prints the SQLSTATE with which a psql command, such as 'run -c ...', must fail.
-sqlstate_of() { fails "$@" -v VERBOSITY=sqlstate | sed -n 's/.*ERROR:  //p'; }
+sqlstate_of() { fails "$@" -v VERBOSITY=sqlstate | grep 'ERROR:  ' | sed 's/.*ERROR:  //'; }
 # new_database NAME [OWNER]: creates an empty database, and makes it the default.
 new_database() {
     sql -d postgres -c "CREATE DATABASE $1 TEMPLATE template0 OWNER ${2:-postgres}"

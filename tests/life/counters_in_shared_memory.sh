@@ -58,8 +58,8 @@ check_wait_counters() { check_match "$1" " waited=$waited in_progress=$in_progre
 for access in auto spi; do
     accept="SELECT FROM accept_message('s', '$access')"
     set_access="SET idempotency.table_access = $access"
-    say "BEGIN; $accept; SET LOCAL application_name = holder;" >&"${HOLDER[1]}"
-    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'holder'"
+    say "BEGIN; $accept; SET LOCAL application_name = holder_$access;" >&"${HOLDER[1]}"
+    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'holder_$access'"
 
     run -c "$set_access" -c "$accept" &
     wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"

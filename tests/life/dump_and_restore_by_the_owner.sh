@@ -68,6 +68,7 @@ SQL
 }
 first_responses=$(make_calls)
 check_match 'the calls store a refusal' 'refused.*declined' "$first_responses"
+check_match 'the first calls consume their messages' consumed=50 "$first_responses"
 retry_responses=$(make_calls)
 check 'retries return the first responses, but consume no message' "${first_responses/consumed=50/consumed=0}" "$retry_responses"
 database_state >"$WORK/original"

@@ -81,6 +81,8 @@ def test_wait_for(sh):
         ('if check label "" "$(broken)"; then :; fi', False),
         ("diff /dev/null <(broken)", False),
         ("broken & wait", False),
+        ("as_server_user false & wait", False),
+        ('check label "" "$(sqlstate_of broken)"', False),
         ("check label 1 2 & wait", False),
         ('check label row "$(fails echo row)"', False),
         ('check label "" "$(matching row no_such_file)"', False),

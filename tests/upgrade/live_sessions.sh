@@ -56,9 +56,9 @@ kill $long_lived $reconnecting
 wait $long_lived $reconnecting || true
 check 'no call of the load has failed' '' "$(sql -c 'SELECT code, message, count(*) FROM failed GROUP BY 1, 2')"
 check 'no session of the load has failed' '' "$(matching -m 5 -E 'ERROR|FATAL|aborted' "$WORK/load")"
-check 'each recorded debit was charged once' \
-    "$(sql -c 'SELECT 8 * 1000000 - 3 * count(*) FROM request_result WHERE account_id > 100')" \
-    "$(sql -c 'SELECT sum(balance) FROM account WHERE account_id > 100')"
+# One statement, because a backend of the load may still commit.
+check 'each recorded debit was charged once' 8000000 "$(sql -c 'SELECT sum(balance)
+    + 3 * (SELECT count(*) FROM request_result WHERE account_id > 100) FROM account WHERE account_id > 100')"
 
 # The records that the release's library wrote are checked in the database that the load has not changed.
 update_and_sync idle

@@ -100,8 +100,8 @@ check 'the altered table stores a new contract' '9 days' "$(sql -c 'SELECT reten
 
 # ---- transactions that run concurrently with the update ----
 
-# sleep_until CONDITION: prints a statement that waits for the condition.
-sleep_until() { echo "DO \$\$ BEGIN WHILE NOT ($1) LOOP PERFORM pg_sleep(0.01); END LOOP; END \$\$"; }
+# sleep_until CONDITION: prints a statement that waits for the condition, for up to 30 seconds.
+sleep_until() { echo "DO \$\$ BEGIN FOR n IN 1..3000 LOOP EXIT WHEN $1; PERFORM pg_sleep(0.01); END LOOP; END \$\$"; }
 OTHER_SESSION_WAITS='EXISTS (SELECT FROM pg_locks WHERE NOT granted)'
 IS_UPDATED="(SELECT extversion = '$CURRENT' FROM pg_extension WHERE extname = 'idempotency')"
 DEBIT="SELECT debit_once(1, 'open', 1)"
