@@ -148,7 +148,9 @@ impl PreparedPlan {
             let (named, is_valid) = unsafe {
                 let namespace = pg_sys::get_namespace_oid(schema.as_ptr(), true);
                 let named = pg_sys::get_relname_relid(name.as_ptr(), namespace);
-                (named, pg_sys::SPI_plan_is_valid(self.plan))
+                // With this setting, which needs a server built for debugging, each lookup invalidates every plan.
+                let is_debugging = pg_sys::debug_discard_caches > 0;
+                (named, is_debugging || pg_sys::SPI_plan_is_valid(self.plan))
             };
             // Renaming a schema invalidates every plan. If the plan is still valid, no such rename has happened since
             // `refresh`, so the plan uses the table whose OID is `named`.
