@@ -1,4 +1,10 @@
-"""The connections of attempt mode."""
+"""Attempt mode runs its statements on a dedicated pool, which connects with the application's settings.
+
+Otherwise, handlers could exhaust the application's pool and prevent the renewal of leases. The package borrows
+connections only from an engine that is passed as `attempt_pool` or uses NullPool.
+
+`send()` uses the same key by default, so a second call is a retry.
+"""
 
 import os
 import uuid
@@ -25,6 +31,7 @@ def name():
 
 @pytest.fixture
 def backends(database, name):
+    """A function that returns the server PIDs of the test's open connections."""
     query = "SELECT pid FROM pg_stat_activity WHERE application_name = %s"
     return lambda: {pid for (pid,) in database.execute(query, [name])}
 
@@ -38,63 +45,84 @@ def engine(name):
 
 
 @pytest.mark.parametrize("framework", ["flask", "fastapi"])
-def test_exhausted_pool_of_the_application(case, framework, engine, backends):
+def test_requests_succeed_while_the_application_pool_is_exhausted(case, framework, engine, backends):
     send = case.serve(framework, engine=engine)
     with engine.connect(), ThreadPoolExecutor(12) as clients:
         assert {response.status for response in clients.map(send, map(str, range(12)))} == {201}
-        assert 1 < len(backends()) <= 1 + pool.SIZE
+        dedicated = len(backends()) - 1  # The test holds the engine's only connection.
+        assert 0 < dedicated <= pool.SIZE
     engine.dispose()
     until(lambda: not backends())
 
 
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
-def test_creator_and_connect_hook(case, driver, name, backends):
+def test_pool_uses_the_creator_and_connect_hook_of_the_engine(case, driver, name, backends):
     module = __import__(driver)
     engine = create_engine(f"postgresql+{driver}://", creator=lambda: module.connect(user="shop"))
     event.listen(engine, "connect", lambda raw, _: raw.cursor().execute(f"SET application_name = '{name}'"))
     send = case.serve("flask", engine=engine)
-    assert ([send().replayed for _ in range(2)], len(backends())) == ([False, True], 1)
+    assert [send().replayed for _ in range(2)] == [False, True]
+    assert len(backends()) == 1  # Only the hook sets the name that backends() looks for.
     engine.dispose()
 
 
 @pytest.mark.parametrize("driver", ["asyncpg", "psycopg"])
-def test_asynchronous_engine(case, driver, name, backends, database):
+def test_async_pool_reconnects_and_closes_with_its_loop_or_engine(case, driver, name, backends, database):
     named = {"application_name": name}
     arguments = {"user": "shop"} | ({"server_settings": named} if driver == "asyncpg" else named)
     engine = create_async_engine(f"postgresql+{driver}://", connect_args=arguments)
     send = case.serve("fastapi", session=lambda: engine)
-    assert [send().replayed for _ in range(2)] == [False, True]  # Each request has an event loop of its own.
+    assert [send().replayed for _ in range(2)] == [False, True]  # Each request has a separate event loop.
     until(lambda: not backends())
     with TestClient(case.app) as client:
-        for key in "abc":
+
+        def backend_after_request(key):
             assert client.post("/", headers={"Idempotency-Key": key}).status_code == 201
             (pid,) = backends()
-            if key == "b":
-                database.execute("SELECT pg_terminate_backend(%s, 60000)", [pid])
+            return pid
+
+        first = backend_after_request("a")
+        assert backend_after_request("b") == first, "requests in one event loop reuse the connection"
+        database.execute("SELECT pg_terminate_backend(%s, 60000)", [first])
+        assert backend_after_request("c") != first, "the pool reconnects"
         client.portal.call(engine.dispose)
         until(lambda: not backends())
 
 
 @pytest.mark.parametrize("framework", ["flask", "fastapi", "django", "asyncpg"])
-def test_attempt_pool(case, framework, engine):
+def test_each_statement_borrows_a_connection_from_attempt_pool(case, framework, engine):
     given, checkouts = engine, []
     if framework == "asyncpg":
         framework, given = "fastapi", create_async_engine("postgresql+asyncpg://shop@", poolclass=NullPool)
     event.listen(getattr(given, "sync_engine", given), "checkout", lambda *_: checkouts.append(1))
     send = case.serve(framework, attempt_pool=given)
-    assert ([send().replayed for _ in range(2)], len(checkouts)) == ([False, True], 3)
+    assert not send().replayed
+    assert len(checkouts) == 2  # One begins the attempt, and one stores the response.
+    assert send().replayed
+    assert len(checkouts) == 3  # The retry needs only begin_attempt.
 
 
 @pytest.mark.parametrize("driver", ["asyncpg", "psycopg2"])
 @pytest.mark.parametrize("options", [{}, {"poolclass": NullPool}], ids=["own pool", "NullPool"])
-def test_trial_completion_is_rolled_back(case, driver, options):
+@pytest.mark.parametrize("release", ["current", "0.5.0"])
+def test_refusal_without_a_stored_body_is_replayed_as_410(case, driver, options, release, old_schema):
+    """With store_body=False, the package stores a 410 response in place of the handler's 402.
+
+    To learn whether 402 is a transient status in a 0.5.0 database, it first completes the attempt with 402, in a
+    statement that fails on purpose. That trial must roll back, and must not prevent storing the 410 response.
+    """
+    if release == "0.5.0":
+        case.schema = old_schema
     create = create_async_engine if driver == "asyncpg" else create_engine
     engine = create(f"postgresql+{driver}://shop@", **options)
-    case.respond, send = lambda _: (402, {}, b""), case.serve("fastapi", session=lambda: engine, store_body=False)
-    assert (send().status, send().problem) == (402, (410, "gone"))
+    case.respond = lambda _: (402, {}, b"")
+    send = case.serve("fastapi", session=lambda: engine, store_body=False)
+    assert send().status == 402
+    assert send().problem == (410, "gone")
 
 
-def test_no_prepared_statements(case):
+def test_psycopg_prepares_no_statements(case):
+    """By default, psycopg prepares a statement after five executions, which can fail behind a pooler."""
     opened = []
     engine = create_engine("postgresql+psycopg://shop@")
     event.listen(engine, "connect", lambda raw, _: opened.append(raw))
@@ -104,21 +132,23 @@ def test_no_prepared_statements(case):
     engine.dispose()
 
 
-def test_no_prepared_statements_of_asyncpg_behind_a_pooler(case, monkeypatch):
+def test_asyncpg_keeps_no_prepared_statements_behind_a_pooler(case, monkeypatch):
     async def prepared():
         return await opened[0].fetchval("SELECT count(*) FROM pg_prepared_statements WHERE statement ~ '_attempt[(]'")
 
+    # The package detects a pooler by an announced PID that differs from pg_backend_pid(). No backend has PID 0.
     monkeypatch.setattr(asyncpg.Connection, "get_server_pid", lambda _: 0)
     engine, opened = create_async_engine("postgresql+asyncpg://shop@"), []
     event.listen(engine.sync_engine, "connect", lambda raw, _: opened.append(raw.driver_connection))
     case.serve("fastapi", session=lambda: engine)
     with TestClient(case.app) as client:
         assert client.post("/", headers={"Idempotency-Key": "k"}).status_code == 201
-        assert (case.find(), client.portal.call(prepared)) == ("completed", 0)
+        assert case.find() == "completed"
+        assert client.portal.call(prepared) == 0
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_fork(case, engine, backends):
+def test_forked_child_neither_uses_nor_closes_the_inherited_connection(case, engine, backends):
     send = case.serve("flask", engine=engine)
     send()
     (inherited,) = backends()
@@ -136,20 +166,24 @@ def test_fork(case, engine, backends):
     assert send("child").replayed and inherited in backends()
 
 
-@pytest.mark.parametrize("is_test_database", [False, True])
-def test_django_settings(case, name, backends, monkeypatch, is_test_database):
+@pytest.mark.parametrize(("is_test_database", "idle"), [(False, 1), (True, 0)])
+def test_django_keeps_an_idle_connection_except_to_a_test_database(
+    case, name, backends, monkeypatch, is_test_database, idle
+):
+    """An idle connection would prevent Django's test runner from dropping its database."""
     database = settings.DATABASES["default"]
+    # assume_role and pool are Django's options: connecting would fail if the package passed them to the driver.
     options = {"application_name": name, "assume_role": "shop_reader", "pool": True}
     monkeypatch.setitem(database, "OPTIONS", options)
     monkeypatch.setitem(database["TEST"], "NAME", database["NAME"] if is_test_database else None)
     monkeypatch.setattr(pool, "_pools", type(pool._pools)())
     monkeypatch.setattr(type(connection.copy()), "close", lambda _: None)  # It would create the application's pool.
     assert case.serve("django")().status == 201
-    until(lambda: len(backends()) == (not is_test_database))
+    until(lambda: len(backends()) == idle)
 
 
 @pytest.mark.skipif(os.environ.get("EDITION") != "extension", reason="the SQL edition has no grants per scope")
-def test_scope_setting_reaches_the_statements(case, database, name):
+def test_scope_setting_authorizes_the_statements_of_an_attempt(case, database, name):
     role = f"tenant_{name}"
     database.execute(f"CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA idempotency TO {role}")
     try:
@@ -160,23 +194,26 @@ def test_scope_setting_reaches_the_statements(case, database, name):
         assert [send().replayed for _ in range(2)] == [False, True]
         case.respond = lambda _: (502, {}, b"")
         send = case.serve("flask", engine=engine, scope_setting="app.tenant", operation="mail:v1")
-        assert (send().status, send().problem) == (502, (500, "outcome_unknown"))
+        assert send().status == 502
+        # An unknown outcome normally gets 409. The contract of mail:v1 has reconcile=false, so it gets a final 500.
+        assert send().problem == (500, "outcome_unknown")
     finally:
         database.execute(f"SELECT idempotency.revoke_idempotency('{role}'); DROP OWNED BY {role}; DROP ROLE {role}")
 
 
-@pytest.mark.parametrize("required", [False, True])
-def test_other_database(case, framework, required):
+@pytest.mark.parametrize(("required", "status", "runs"), [(False, 201, 2), (True, 500, 0)])
+def test_sqlite_runs_unprotected_unless_postgresql_is_required(case, framework, required, status, runs):
     options = {"using": "sqlite"} if framework == "django" else {"engine": create_engine("sqlite://")}
     send = case.serve(framework, require_postgresql=required, **options)
-    assert ([send().status for _ in range(2)], case.runs) == (([500] * 2, []) if required else ([201] * 2, [None] * 2))
+    assert [send().status for _ in range(2)] == [status, status]
+    assert case.runs == [None] * runs  # An unprotected handler has no current attempt.
 
 
-def test_reset_inside_a_transaction(case):
+def test_reset_inside_a_transaction_frees_committed_keys(case):
     send = case.serve("flask")
     send()
     with Session(create_engine("postgresql+psycopg://", poolclass=NullPool)) as session, session.begin():
         for _ in range(2):
             reset(session)
             assert (send().status, send().replayed) == (201, True)
-    assert len(case.runs) == 3
+    assert len(case.runs) == 3  # The first request, and one after each reset.

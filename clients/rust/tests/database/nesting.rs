@@ -1,15 +1,25 @@
-//! A layer inside another layer that does not exempt the request.
+//! A route's layer (inner) that runs inside another layer (outer). At most one of them holds a request's key.
+//!
+//! Unless it exempts the request, the outer layer holds the key in two cases: in attempt mode, if it has claimed the
+//! key; in transaction mode, if it is a `RouterLayer` that finds or requires a key. Otherwise the inner layer applies.
+//!
+//! When the outer layer holds the key, its options apply. A different inner option fails the request if it is
+//! essential, which means that ignoring it could misplace or repeat a write, or expose data. Others cause a warning.
 
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::{Router, routing::post};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, Scope, Tx, UnusedTransaction};
+use pg_idempotency::axum::{
+    CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, RouterLayer, Scope, Tx, UnusedTransaction,
+};
 
 use crate::support::{Database, Log, insert, keyed, send};
 
+/// Each mode, paired with the other one.
 const MODES: [(Mode, Mode); 2] = [(Mode::Transaction, Mode::Attempt), (Mode::Attempt, Mode::Transaction)];
+/// The link in every error and warning about nested layers.
 const CONFLICT: &str = "troubleshooting.md#two-adapters-conflict";
 
 async fn order(mut tx: Tx) -> Result<String, Error> {
@@ -20,10 +30,16 @@ fn route(inner: IdempotencyLayer) -> Router {
     Router::new().route("/", post(order).route_layer(inner))
 }
 
-fn nested(outer: &IdempotencyLayer, inner: IdempotencyLayer) -> Router {
-    route(inner).route_layer(outer.clone().exempt(|_| false)).layer(CaptureLayer)
+/// Calling `exempt` turns a layer into the layer for a whole router, even if it exempts no request.
+fn router_layer(layer: &IdempotencyLayer) -> RouterLayer {
+    layer.clone().exempt(|_| false)
 }
 
+fn nested(outer: &IdempotencyLayer, inner: IdempotencyLayer) -> Router {
+    route(inner).route_layer(router_layer(outer)).layer(CaptureLayer)
+}
+
+/// Sends a request twice: the first must write an order, so the key was free, and the second must be a replay.
 async fn assert_protected_once(database: &Database, app: &Router, key: &str) {
     let (first, retry) = (send(app, keyed(key)).await, send(app, keyed(key)).await);
     assert_eq!((first.status, first.replayed, retry.replayed, retry.body), (200, false, true, first.body), "{key}");
@@ -34,25 +50,27 @@ async fn assert_protected_once(database: &Database, app: &Router, key: &str) {
 async fn essential_difference_fails_and_frees_the_key() {
     let database = Database::new(1).await;
     for (mode, other) in MODES {
-        let outer = database.layer().mode(mode).fingerprint_secret("outer secret").unwrap();
+        let outer = database.layer().mode(mode).fingerprint_secret("outer hunter2").unwrap();
         for (name, inner) in [
             ("mode", outer.clone().mode(other)),
             ("operation", outer.clone().operation("charge:v1")),
             ("store_body", outer.clone().store_body(false)),
-            ("fingerprint_secret", outer.clone().fingerprint_secret("inner secret").unwrap()),
+            ("fingerprint_secret", outer.clone().fingerprint_secret("inner hunter2").unwrap()),
             ("required", outer.clone().required(true).key_header("X-Key")),
         ] {
             let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
             let response = send(&nested(&outer, inner), keyed(&key)).await;
             assert_eq!(response.problem(), (500, "configuration".into()), "{key}");
-            assert_eq!([&format!("can set {name};"), CONFLICT, "r secret"].map(|it| log.count(it)), [1, 1, 0], "{key}");
+            assert_eq!(log.count(&format!("can set {name};")), 1, "{key}");
+            assert_eq!(log.count(CONFLICT), 1, "{key}");
+            assert_eq!(log.count("hunter2"), 0, "{key}: neither secret may be logged");
             assert_protected_once(&database, &nested(&outer, outer.clone()), &key).await;
         }
     }
 }
 
 #[tokio::test]
-async fn other_difference_is_logged_once_and_ignored() {
+async fn nonessential_difference_is_logged_once_and_ignored() {
     let (database, second) = (Database::new(1).await, Duration::from_secs(1));
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode);
@@ -77,8 +95,10 @@ async fn other_difference_is_logged_once_and_ignored() {
     }
 }
 
+/// These differences are not conflicts: functions (the scope and `is_failure`), which are not compared; the case of the
+/// header's name; and `required` on the outer layer only.
 #[tokio::test]
-async fn equal_options_and_functions_cause_no_warning() {
+async fn compatible_options_cause_no_warning() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode).required(true).fingerprint_secret("secret").unwrap();
@@ -103,6 +123,7 @@ async fn inner_layer_can_require_only_the_outer_key() {
             let app = nested(&outer, outer.clone().required(true));
             assert_protected_once(&database, &app, &format!("{mode:?} {source}")).await;
             assert_eq!((send(&app, Request::post("/")).await.status, log.count("WARN")), (400, 0));
+            // The outer layer's key cannot satisfy an inner layer that requires a key from another source.
             let app = nested(&outer, outer.clone().required(true).key_from(|_| Some("own".into())));
             let response = send(&app, keyed(format!("{mode:?} {source} own"))).await;
             assert_eq!((response.status, log.count("can set required;")), (500, 1));
@@ -134,16 +155,22 @@ async fn inner_layer_works_alone_if_the_outer_one_finds_no_key() {
     }
 }
 
+/// The outer layer here is an `IdempotencyLayer`, not a `RouterLayer`.
 #[tokio::test]
-async fn without_exempt_only_attempt_mode_holds_the_key() {
+async fn plain_outer_layer_holds_the_key_only_in_attempt_mode() {
     let database = Database::new(1).await;
-    for (mode, _) in MODES {
-        let (inner, (log, _guard)) = (database.layer().mode(mode).operation("inner:v1"), Log::capture());
-        let within = |mode| route(inner.clone()).route_layer(database.layer().mode(mode)).layer(CaptureLayer);
-        assert_protected_once(&database, &within(Mode::Transaction), mode.as_str()).await;
-        let stored =
-            format!("SELECT operation FROM idempotency.idempotency_record WHERE request_key = '{}'", mode.as_str());
+    for (inner_mode, _) in MODES {
+        let (inner, (log, _guard)) = (database.layer().mode(inner_mode).operation("inner:v1"), Log::capture());
+        let within =
+            |outer_mode| route(inner.clone()).route_layer(database.layer().mode(outer_mode)).layer(CaptureLayer);
+        // The inner layer holds the key, so the record has its operation.
+        assert_protected_once(&database, &within(Mode::Transaction), inner_mode.as_str()).await;
+        let stored = format!(
+            "SELECT operation FROM idempotency.idempotency_record WHERE request_key = '{}'",
+            inner_mode.as_str()
+        );
         assert_eq!((database.text(&stored).await.as_str(), log.count(CONFLICT)), ("inner:v1", 1));
+        // The outer layer holds the key, so the different operation is an error.
         assert_eq!(send(&within(Mode::Attempt), keyed("k")).await.problem(), (500, "configuration".into()));
     }
 }
@@ -188,7 +215,7 @@ async fn inner_exemption_fails_if_the_outer_layer_holds_the_key() {
     for (mode, _) in MODES {
         let (layer, (log, _guard)) = (database.layer().mode(mode), Log::capture());
         let routes = Router::new().route("/", post(order)).route_layer(layer.clone().exempt(|_| true));
-        let app = routes.route_layer(layer.clone().exempt(|_| false)).layer(CaptureLayer);
+        let app = routes.route_layer(router_layer(&layer)).layer(CaptureLayer);
         let response = send(&app, keyed(mode.as_str())).await;
         assert_eq!((response.status, log.count("that the route exempts;")), (500, 1), "{mode:?}");
         assert_protected_once(&database, &nested(&layer, layer.clone()), mode.as_str()).await;
@@ -196,38 +223,45 @@ async fn inner_exemption_fails_if_the_outer_layer_holds_the_key() {
 }
 
 #[tokio::test]
-async fn exempting_inner_layer_otherwise_works_alone() {
+async fn inner_exemption_applies_if_the_outer_layer_holds_no_key() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
-    let show = async |mut tx: Tx| -> String {
+    let show_pool_and_scope = async |mut tx: Tx| -> String {
         let query = "SELECT concat(current_setting('application_name'), ' ', current_setting('app.tenant', true))";
         sqlx::query_scalar(query).fetch_one(&mut *tx).await.unwrap()
     };
     for (mode, _) in MODES {
         let inner = database.layer().mode(mode).scope_setting("app.tenant").exempt(|_| true);
-        let routes = Router::new().route("/", post(show)).route_layer(inner);
+        let routes = Router::new().route("/", post(show_pool_and_scope)).route_layer(inner);
         let outer = IdempotencyLayer::new(database.observer.clone(), |_| "bob").mode(mode);
-        for (app, request) in [
-            (routes.clone().route_layer(outer.clone().exempt(|_| false)), Request::post("/")),
-            (routes.clone().route_layer(outer.clone().exempt(|_| true)), keyed("k")),
-            (routes.route_layer(outer.mode(Mode::Transaction)), keyed("k")),
+        for (case, app, request) in [
+            ("no key", routes.clone().route_layer(router_layer(&outer)), Request::post("/")),
+            ("both layers exempt", routes.clone().route_layer(outer.clone().exempt(|_| true)), keyed("k")),
+            ("plain outer layer", routes.route_layer(outer.mode(Mode::Transaction)), keyed("k")),
         ] {
-            assert_eq!(send(&app, request).await.body, "app ada", "{mode:?}");
+            // `Tx` comes from the inner layer, whose pool has the application_name "app" and whose scope is "ada".
+            assert_eq!(send(&app, request).await.body, "app ada", "{mode:?}, {case}");
         }
     }
     let keys = database.text("SELECT count(*) FROM idempotency.idempotency_record").await;
     assert_eq!((keys.as_str(), log.count("WARN")), ("0", 0));
 }
 
+/// The outer layer's scope is `UNPROTECTED`, as for a guest, but the route's layer has a scope.
 #[tokio::test]
 async fn guest_route_must_be_exempt_in_transaction_mode() {
     let database = Database::new(1).await;
-    for (mode, exempt, runs) in [(Mode::Attempt, false, 1), (Mode::Transaction, true, 1), (Mode::Transaction, false, 2)]
-    {
+    for (mode, exempt, expected_orders) in [
+        // The outer layer claims no key, or exempts the request, so the inner layer protects it.
+        (Mode::Attempt, false, 1),
+        (Mode::Transaction, true, 1),
+        // The inner layer yields before `Tx` evaluates the outer scope. The key is then ignored: a retry writes again.
+        (Mode::Transaction, false, 2),
+    ] {
         let (key, (log, _guard)) = (format!("{mode:?} {exempt}"), Log::capture());
         let outer = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(mode);
         let app = route(database.layer().mode(mode)).route_layer(outer.exempt(move |_| exempt)).layer(CaptureLayer);
         assert_eq!([send(&app, keyed(&key)).await.status, send(&app, keyed(&key)).await.status], [200, 200]);
-        assert_eq!(database.take_orders().await.len(), runs, "{key}");
+        assert_eq!(database.take_orders().await.len(), expected_orders, "{key}");
         assert_eq!(log.count("key was ignored"), usize::from(!exempt), "{key}");
     }
 }

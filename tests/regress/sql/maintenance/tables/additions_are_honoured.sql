@@ -1,37 +1,42 @@
 -- Triggers, constraints and other objects that a DBA adds to the extension's tables apply to every function, whichever
 -- access path is configured.
+--
+-- The sections share two accounts and keep their records, so each printed balance depends on all earlier calls.
+-- By default, a successful t.calls() lowers the balance of account 1 by 5: it debits 10, and then credits 5.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/without_views.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000), (2, 100);
--- Calls each function with a new key and retries it. Returns the first results, and whether each retry agreed.
-CREATE FUNCTION t.calls(key text, amount bigint DEFAULT 10, OUT debit text, OUT consume text, OUT run text, OUT again text)
-LANGUAGE plpgsql AS $$
-DECLARE
-    statement text;
-    first text;
-    a record;
+-- Runs a statement twice. An outcome is its result, or the error's SQLSTATE and constraint name.
+-- "retry" is 'same' if the outcomes are equal, and otherwise the second outcome.
+CREATE FUNCTION t.call_and_retry(statement text, OUT first text, OUT retry text) LANGUAGE plpgsql AS $$
 BEGIN
-    FOREACH statement IN ARRAY ARRAY[format('SELECT debit_once(1, %L, %s)', key, amount),
-        format('SELECT consume_once(%L, %L, 1, 5)', key, md5(key)::uuid),
-        format('SELECT state FROM run_sql_once(%L, ''test:v1'', %L, jsonb_build_object(''n'', %s), ''SELECT 7'')', 's', key, amount)] LOOP
-        SELECT * INTO a FROM t.attempt(statement);
-        first := concat_ws(' ', a.result, a.code, a.reason);
-        debit := coalesce(debit, first);
-        IF statement ~ 'consume' THEN consume := first; END IF;
-        IF statement ~ 'run' THEN run := first; END IF;
-        SELECT * INTO a FROM t.attempt(statement);
-        again := concat_ws(', ', again, CASE WHEN first = concat_ws(' ', a.result, a.code, a.reason) THEN 'same'
-            WHEN statement ~ 'consume' AND a.result IS NULL AND a.code IS NULL THEN 'nothing' ELSE 'OTHER' END);
-    END LOOP;
+    SELECT concat_ws(' ', result, code, reason) INTO first FROM t.attempt(statement);
+    SELECT concat_ws(' ', result, code, reason) INTO retry FROM t.attempt(statement);
+    retry := CASE retry WHEN first THEN 'same' WHEN '' THEN NULL ELSE retry END;
 END $$;
+-- Calls and retries debit_once, consume_once and run_sql_once with the key. Each retry must have the same outcome,
+-- except that consume_once returns NULL for a message that it has already processed.
+CREATE FUNCTION t.calls(key text, amount bigint DEFAULT 10,
+    OUT debit text, OUT consume text, OUT run text, OUT debit_retry text, OUT consume_retry text, OUT run_retry text)
+LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT * INTO debit, debit_retry FROM t.call_and_retry(format('SELECT debit_once(1, %L, %s)', key, amount));
+    SELECT * INTO consume, consume_retry FROM t.call_and_retry(format('SELECT consume_once(%L, %L, 1, 5)', key, md5(key)::uuid));
+    SELECT * INTO run, run_retry FROM t.call_and_retry(format(
+        $q$SELECT state FROM run_sql_once('s', 'test:v1', %L, jsonb_build_object('n', %s), 'SELECT 7')$q$, key, amount));
+END $$;
+-- Returns the debit that would leave account 1 with the balance of account 2.
+CREATE FUNCTION t.balance_gap() RETURNS bigint LANGUAGE sql AS $$
+    SELECT a.balance - b.balance FROM account AS a, account AS b WHERE a.account_id = 1 AND b.account_id = 2
+$$;
 SELECT * FROM t.calls('plain');
 
 -- A row trigger fires exactly once for each row written, on account and on the record tables.
 CREATE TABLE fired (what text, old text, new text);
 CREATE FUNCTION t.fire() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO fired VALUES (concat_ws(' ', TG_TABLE_NAME, TG_WHEN, TG_OP),
+    INSERT INTO fired VALUES (concat_ws(' ', TG_TABLE_NAME, TG_WHEN, TG_OP, TG_NAME),
         coalesce(to_jsonb(OLD) ->> 'balance', to_jsonb(OLD) ->> 'state'), coalesce(to_jsonb(NEW) ->> 'balance', to_jsonb(NEW) ->> 'state'));
     RETURN NEW;
 END $$;
@@ -98,9 +103,9 @@ SELECT reply FROM idempotency_record WHERE request_key = 'stored';
 -- A call fails if a generated column cannot be computed, or violates a unique constraint.
 ALTER TABLE account ADD COLUMN inverse bigint GENERATED ALWAYS AS (1000 / (balance - 500)) STORED,
     ADD CONSTRAINT one_doubled UNIQUE (doubled);
-SELECT balance - 500 AS to_the_pole, balance - 95 AS to_the_other FROM account WHERE account_id = 1 \gset
-SELECT * FROM t.calls('pole', :to_the_pole);
-SELECT * FROM t.calls('other', :to_the_other);
+SELECT balance - 500 AS debit_to_500 FROM account WHERE account_id = 1 \gset
+SELECT * FROM t.calls('division by zero', :debit_to_500);
+SELECT * FROM t.calls('equal balances', t.balance_gap());
 ALTER TABLE account DROP COLUMN doubled, DROP COLUMN inverse;
 ALTER TABLE request_result DROP COLUMN balance;
 ALTER TABLE processed_message DROP COLUMN doubled;
@@ -111,10 +116,10 @@ DECLARE
 BEGIN
     IF current_setting('server_version_num')::int >= 180000 THEN
         EXECUTE $v$ ALTER TABLE account ADD COLUMN doubled bigint GENERATED ALWAYS AS (balance * 2) VIRTUAL,
-            ADD CONSTRAINT odd CHECK (doubled <> 1234) $v$;
+            ADD CONSTRAINT odd CHECK (doubled <> 2 * 617) $v$;
         EXECUTE $v$ ALTER TABLE request_result ADD COLUMN reply text GENERATED ALWAYS AS (response ->> 'balance') VIRTUAL $v$;
         SELECT * INTO a FROM t.calls('virtual');
-        ASSERT a.debit ~ 'balance' AND a.again = 'same, nothing, same', a::text;
+        ASSERT a.debit ~ 'balance' AND a.debit_retry = 'same' AND a.consume_retry IS NULL AND a.run_retry = 'same', a::text;
         ASSERT (SELECT doubled = 2 * balance FROM account WHERE account_id = 1), 'account';
         ASSERT (SELECT reply = response ->> 'balance' FROM request_result WHERE request_key = 'virtual'), 'request_result';
         SELECT * INTO a FROM t.attempt(format('SELECT debit_once(1, ''odd'', %s)', (SELECT balance - 617 FROM account WHERE account_id = 1)));
@@ -122,17 +127,21 @@ BEGIN
         ALTER TABLE account DROP COLUMN doubled;
         ALTER TABLE request_result DROP COLUMN reply;
     ELSE
+        -- No virtual columns before PostgreSQL 18. Make the same calls, so that later balances and totals match.
         PERFORM t.calls('virtual');
     END IF;
 END $$;
 
 -- If a column's type is changed to a domain, the domain's constraint is enforced.
+-- This domain allows only odd balances, so a debit of 9 and the credit of 5 both violate it.
 CREATE DOMAIN amount AS bigint CHECK (VALUE % 2 = 1);
 SELECT balance FROM account WHERE account_id = 1 \gset
 UPDATE account SET balance = 701 WHERE account_id = 1;
 UPDATE account SET balance = 101 WHERE account_id = 2;
 ALTER TABLE account ALTER COLUMN balance TYPE amount;
 SELECT * FROM t.calls('domain', 9);
+-- The failed debit left its key free, so a debit of 10 succeeds. run_sql_once does not touch account and has
+-- already completed this key with 9, so its request mismatch is expected.
 SELECT * FROM t.calls('domain', 10);
 ALTER TABLE account ALTER COLUMN balance TYPE bigint;
 UPDATE account SET balance = :balance WHERE account_id = 1;
@@ -169,8 +178,7 @@ SELECT * FROM t.calls('no child');
 
 -- A violation of an added unique index or exclusion constraint is raised unchanged, and the key stays free.
 CREATE UNIQUE INDEX one_balance ON account (balance);
-SELECT balance - 101 AS to_the_other FROM account WHERE account_id = 1 \gset
-SELECT * FROM t.calls('unique on account', :to_the_other);
+SELECT * FROM t.calls('unique on account', t.balance_gap());
 DROP INDEX one_balance;
 CREATE UNIQUE INDEX one_key ON request_result (lower(request_key));
 CREATE UNIQUE INDEX one_subscriber ON processed_message (lower(subscriber));
@@ -180,8 +188,7 @@ SELECT * FROM t.calls('UNIQUE');
 DROP INDEX one_key, one_subscriber, one_key_of_any;
 SELECT * FROM t.calls('UNIQUE');
 ALTER TABLE account ADD CONSTRAINT apart EXCLUDE USING btree (balance WITH =);
-SELECT balance - 101 AS to_the_other FROM account WHERE account_id = 1 \gset
-SELECT * FROM t.calls('excluded', :to_the_other);
+SELECT * FROM t.calls('excluded', t.balance_gap());
 ALTER TABLE account DROP CONSTRAINT apart;
 
 -- Row security on a record table does not restrict callers, but the policies on account do.
@@ -241,11 +248,18 @@ ALTER TABLE request_result SET (fillfactor = 10);
 ALTER TABLE idempotency_record SET (fillfactor = 10);
 ALTER INDEX request_result_pkey SET (fillfactor = 50);
 VACUUM FULL account, request_result, idempotency_record;
+-- Store 100 keys, and then retry them.
 SELECT count(DISTINCT debit_once(1, 'full ' || n, 1)) FROM generate_series(1, 100) AS n;
 SELECT count(DISTINCT debit_once(1, 'full ' || n, 1)) FROM generate_series(1, 100) AS n;
+-- The same for run_sql_once.
 SELECT count(state) FROM generate_series(1, 100) AS n, run_sql_once('s', 'test:v1', 'full ' || n, '{}', 'SELECT 7');
 SELECT count(*) FILTER (WHERE replayed) FROM generate_series(1, 100) AS n, run_sql_once('s', 'test:v1', 'full ' || n, '{}', 'SELECT 7');
-SELECT count(*) <= 20 AS sparse FROM request_result WHERE (ctid::text::point)[0] = 2;
+-- A full page would hold far more than 20 records, and a page that is 10% full holds far fewer.
+SELECT max(records) <= 20 AS sparse
+  FROM (SELECT (ctid::text::point)[0] AS page, count(*) AS records FROM request_result GROUP BY page) AS pages;
+
+-- Failed calls and retries have stored nothing. The totals are these 100 debits, and the 22 debits and 26 credits
+-- that remain from the earlier sections.
 SELECT * FROM t.store();
 REVOKE ALL ON account FROM idempotency_test_app;
 DROP EXTENSION idempotency;
