@@ -15,7 +15,7 @@ released_library() {
         fi
         rm -rf "$folder/source"
         mkdir -p "$folder/source"
-        released_git archive "$commit" src sql scripts | tar -x -C "$folder/source"
+        released_git archive "$commit" | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
         # Releases before 0.9.0 have no build script.
         [ -e "$folder/source/scripts/link.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
