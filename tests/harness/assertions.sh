@@ -13,6 +13,7 @@ trap 'end_test $?' ERR
 # Only the first subshell that fails can read this line. A second signal could interrupt the clean-up.
 exec 18<<<''
 end_test() {
+    trap '' USR1
     local frame=0
     printf 'The test ends with status %s from: %s\n' "$1" "$BASH_COMMAND" >&19
     while caller $((frame++)); do :; done >&19

@@ -100,8 +100,10 @@ check 'the altered table stores a new contract' '9 days' "$(sql -c 'SELECT reten
 
 # ---- transactions that run concurrently with the update ----
 
-# sleep_until CONDITION: prints a statement that waits for the condition, for up to 30 seconds.
-sleep_until() { echo "DO \$\$ BEGIN FOR n IN 1..3000 LOOP EXIT WHEN $1; PERFORM pg_sleep(0.01); END LOOP; END \$\$"; }
+# sleep_until CONDITION: prints a statement that waits for the condition, and fails after 300 seconds.
+sleep_until() {
+    echo "DO \$\$ BEGIN FOR n IN 1..30000 LOOP IF $1 THEN RETURN; END IF; PERFORM pg_sleep(0.01); END LOOP; RAISE 'timed out'; END \$\$"
+}
 OTHER_SESSION_WAITS='EXISTS (SELECT FROM pg_locks WHERE NOT granted)'
 IS_UPDATED="(SELECT extversion = '$CURRENT' FROM pg_extension WHERE extname = 'idempotency')"
 DEBIT="SELECT debit_once(1, 'open', 1)"
