@@ -27,7 +27,7 @@ pub mod memory {
     pub struct Memory<'a>(PhantomData<&'a ()>);
 
     impl<'a> Memory<'a> {
-        pub fn of_a_test() -> Self {
+        pub fn for_test() -> Self {
             Memory(PhantomData)
         }
 
