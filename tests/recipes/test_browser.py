@@ -43,6 +43,12 @@ def error(kind):
     return response.status, {}, response.body.decode()
 
 
+def switch_to(tab):
+    """Waits until all tabs have the same localStorage. Each has a cache, which Chromium updates asynchronously."""
+    until(lambda: len({page.evaluate("JSON.stringify(localStorage)") for page in tab.context.pages}) == 1)
+    return tab
+
+
 @pytest.fixture(scope="module")
 def tab():
     """The tests share it, because a new tab starts a process."""
@@ -79,7 +85,7 @@ def site(database, tab):
     def open_tab():
         other = stack.enter_context(closing(tab.context.new_page()))
         other.goto(url)
-        return other
+        return switch_to(other)
 
     with http_server(respond) as url, ExitStack() as stack:
         site = SimpleNamespace(script=[], keys=[], tab=tab, open_tab=open_tab)
@@ -96,7 +102,7 @@ def test_three_clicks_a_reload_and_another_tab(database, site):
         site.tab.reload()
         tabs = [site.tab, site.open_tab()]
         for tab in tabs:
-            tab.evaluate("window.result = send({ tries: 1000 }), null")
+            switch_to(tab).evaluate("window.result = send({ tries: 1000 }), null")
         until(lambda: len(site.keys) >= 3)
     assert [tab.evaluate("result")["state"] for tab in tabs] == ["done", "done"]
     assert (len(set(site.keys)), count(database, "customer_order")) == (1, 1)
@@ -157,8 +163,8 @@ def test_client_error_after_another_tab_has_sent_the_request(database, site):
     pause_before_a_retry(site)
     other = site.open_tab()
     assert other.evaluate("send({ tries: 1 })")["state"] == "pending"
-    assert site.tab.evaluate("resume(), result")["state"] == "unknown"
-    assert (other.evaluate("send()")["state"], count(database, "customer_order")) == ("done", 1)
+    assert switch_to(site.tab).evaluate("resume(), result")["state"] == "unknown"
+    assert (switch_to(other).evaluate("send()")["state"], count(database, "customer_order")) == ("done", 1)
 
 
 def test_final_client_error_lets_the_user_correct_the_form(site):
@@ -237,14 +243,14 @@ def test_retries_stop_when_another_tab_needs_confirmation(site: SimpleNamespace)
     site.script += [(False, (500, {}, "")), (False, FINAL_500)]
     pause_before_a_retry(site)
     assert site.open_tab().evaluate("send()")["state"] == "unconfirmed"
-    assert (site.tab.evaluate("resume(), result")["state"], len(site.keys)) == ("unconfirmed", 2)
+    assert (switch_to(site.tab).evaluate("resume(), result")["state"], len(site.keys)) == ("unconfirmed", 2)
 
 
 def test_another_tab_has_completed_a_changed_form(database: psycopg.Connection, site: SimpleNamespace) -> None:
     site.script.append((False, (503, {}, "")))
     pause_before_a_retry(site)
     assert site.open_tab().evaluate("send({}, 'ada', 3)")["state"] == "done"
-    assert (site.tab.evaluate("resume(), result")["state"], site.send()) == ("unconfirmed", "unconfirmed")
+    assert (switch_to(site.tab).evaluate("resume(), result")["state"], site.send()) == ("unconfirmed", "unconfirmed")
     assert placed(database) == ["ada3"]
 
 
@@ -252,9 +258,9 @@ def test_late_confirmation_keeps_a_newer_key(database: psycopg.Connection, site:
     site.script += [(False, FINAL_500), (True, (502, {}, ""))]
     other = site.open_tab()
     for tab in site.tab, other:
-        tab.evaluate("async () => { window.first = await send(); }")
+        switch_to(tab).evaluate("async () => { window.first = await send(); }")
     assert other.evaluate("first.startOver(), send({ tries: 1 })")["state"] == "pending"
-    assert site.tab.evaluate("first.startOver(), send()")["state"] == "done"
+    assert switch_to(site.tab).evaluate("first.startOver(), send()")["state"] == "done"
     assert placed(database) == ["ada2"]
 
 
