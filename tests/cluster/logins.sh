@@ -30,7 +30,8 @@ SQL
 }
 allow_connections() { on "$worker" -d postgres -c 'ALTER DATABASE spread ALLOW_CONNECTIONS true'; }
 export PGOPTIONS='-c citus.enable_ddl_propagation=off -c citus.max_adaptive_executor_pool_size=1'
-check 'explain_request reports a connection failure' 08006 "$(sqlstate_of without_new_connections "$explain")"
+check 'explain_request reports a connection failure' 'ERROR:  08006' \
+    "$(fails without_new_connections "$explain" -v VERBOSITY=sqlstate)"
 allow_connections
 check_match 'idempotency_attention lists the unreachable node' 'Could not list the prepared transactions' \
     "$(without_new_connections "SELECT situation FROM idempotency_attention WHERE kind = 'prepared'")"

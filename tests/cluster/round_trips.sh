@@ -39,6 +39,7 @@ for call in "debit_once(1, 'held', 1)" "* FROM debit_request(1, 'held', 1)" "con
     check_match "the session's timeout replaces the role's on the worker: $call" '55P03.*Reason: idempotency_in_progress' \
         "$(fails run -v VERBOSITY=verbose -c 'SET idempotency.wait_timeout = 0' -c "SELECT $call")"
 done
-check 'a statement without parameters follows a later change of the setting' 55P03 "$(sqlstate_of run \
-    -c "PREPARE d AS SELECT debit_once(1, 'held', 1)" -c 'EXPLAIN EXECUTE d' -c 'SET idempotency.wait_timeout = 0' -c 'EXECUTE d')"
+check 'a statement without parameters follows a later change of the setting' 'ERROR:  55P03' \
+    "$(fails run -v VERBOSITY=sqlstate -o /dev/null -c "PREPARE d AS SELECT debit_once(1, 'held', 1)" -c 'EXPLAIN EXECUTE d' \
+        -c 'SET idempotency.wait_timeout = 0' -c 'EXECUTE d')"
 release

@@ -19,11 +19,12 @@ DELIVERIES=(
     "SELECT verdict FROM consume_batch('s', '{c,d,c}', '{3,4,3}', 'take(jsonb)')"
     "SELECT consume_once('s', md5('e')::uuid, 1, 5, '{\"n\": 5}')"
 )
+# Flushes the session's statistics, which the backend could otherwise report after psql has exited.
 deliver_each_message() {
     local times=$1 access=$2 delivery
     for delivery in "${DELIVERIES[@]}"; do
         for _ in $(seq "$times"); do echo "$delivery;"; done
-    done | sql -c "SET idempotency.table_access = $access" -f - >/dev/null
+    done | sql -c "SET idempotency.table_access = $access" -f - -c 'SELECT pg_stat_force_next_flush()' >/dev/null
 }
 logged_problems() { matching -cE ' (WARNING|ERROR|FATAL|PANIC):  ' "$CLUSTER/server.log"; }
 next_xid() { run -c 'SELECT pg_snapshot_xmax(pg_current_snapshot())'; }
@@ -34,7 +35,6 @@ row_versions() {
 }
 write_counts() {
     run <<'SQL'
-DO $$ BEGIN PERFORM pg_stat_force_next_flush(); END $$;
 SELECT format('inserted=%s updated=%s deleted=%s dead=%s', sum(n_tup_ins), sum(n_tup_upd), sum(n_tup_del), sum(n_dead_tup))
   FROM pg_stat_user_tables WHERE relname IN ('accepted_message', 'accepted_position', 'processed_message', 'account');
 SQL

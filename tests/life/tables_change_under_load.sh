@@ -57,8 +57,7 @@ test_under_load() {
     wait "$pgbench_pid"
     grep 'transactions actually processed' "$WORK/pgbench"
 
-    check "$scenario: the statements fail only in a deadlock or a unique index build" '' \
-        "$(matching -vE 'deadlock detected|could not create unique' "$WORK/errors")"
+    check "$scenario: the statements fail only in a deadlock" '' "$(matching -v 'deadlock detected' "$WORK/errors")"
     check "$scenario: no call has a non-retryable error" '' "$(run -c 'TABLE failed LIMIT 5')"
     check "$scenario: no debit lacks its response" 0 \
         "$(run -c "SELECT count(*) FROM request_result WHERE response ->> 'balance' IS NULL")"
