@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# distribute_idempotency() keeps existing records, discards nothing that a worker stores, and can be repeated.
+# distribute_idempotency() keeps existing records and can be repeated. It fails rather than discard a worker's local
+# keys or contracts, but replaces the worker's grants with the coordinator's.
 . tests/cluster/nodes.sh
 create_cluster
 

@@ -15,8 +15,8 @@ fail_commit() {
     if [ "$origin" = worker ]; then node=$(worker_without "$1" "$2"); fi
     hold "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT $3; $book" "$node"
     on "$node" -c "BEGIN ISOLATION LEVEL SERIALIZABLE; $book; COMMIT"
-    try_release COMMIT
-    check "COMMIT has a serialization failure after $3" 40001 "$(release_sqlstate)"
+    check "COMMIT has a serialization failure after $3" 'ERROR:  40001' "$(holder_errors COMMIT)"
+    release
 }
 for origin in coordinator worker; do
     fail_commit idempotency_record s "run_sql_once('s', 'op:v1', '$origin', '1', 'SELECT 1')"

@@ -2,6 +2,7 @@
 # The start of every Citus test. A node is named by its directory. NODES lists the coordinator and then the three WORKERS.
 # 'run' connects to the coordinator as a superuser, unless PGHOST or PGUSER says otherwise.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 
 read -r -a NODES <<<"${NODES:?four Citus nodes are needed: run make test TIER=cluster}"
 COORDINATOR=${NODES[0]}
@@ -17,8 +18,6 @@ on_every_node() {
 as_keeper() { PGUSER=keeper run "$@"; }
 # setup PSQL_ARGUMENT...: runs statements whose results do not matter.
 setup() { sql -o /dev/null "$@"; }
-# named COMMAND...: prints the results of a psql command, such as 'run -c ...', as 'column=value column=value'.
-named() { "$@" --expanded --field-separator = | matching . | paste -sd ' '; }
 # reason_of COMMAND...: prints the reason code with which a psql command must fail.
 reason_of() { fails "$@" | sed -nE 's/.*Reason: ([a-z_]+).*/\1/p'; }
 # tally: prints each distinct line of its input after its count, as in '1 acquired 11 in_progress'.
@@ -59,22 +58,16 @@ distribute_tables() { setup -c 'CALL distribute_idempotency(delegate_calls => fa
 
 # hold STATEMENTS [NODE]: runs them in a transaction that stays open until 'release'. The default node is the coordinator.
 hold() {
-    coproc HOLDER { PGHOST=${2:-$COORDINATOR}/socket setup; }
-    printf '%s\n' "BEGIN; $1;" '\echo held' >&"${HOLDER[1]}"
-    read -r _ <&"${HOLDER[0]}"
+    open_session -h "${2:-$COORDINATOR}/socket" -o /dev/null
+    in_session "BEGIN; $1"
 }
-# release [STATEMENTS]: ends the held transaction, by default with ROLLBACK.
+# holder_errors STATEMENTS: continues the held transaction, and prints the SQLSTATE of each error and warning.
+holder_errors() { in_session "$(printf '%s\n' '\set ON_ERROR_STOP 0' '\set VERBOSITY sqlstate' "$1")"; }
+# release [COMMIT]: ends the held transaction, by default with ROLLBACK.
 release() {
-    local pid=$HOLDER_PID
-    echo "${1:-ROLLBACK}; \\q" >&"${HOLDER[1]}"
-    wait "$pid"
+    in_session "${1:-ROLLBACK}"
+    close_session
 }
-# try_release STATEMENTS: like 'release', but the statements may fail. Afterwards, release_sqlstate prints how.
-try_release() {
-    printf '%s\n' '\set ON_ERROR_STOP 0' "$1;" "\\o $WORK/sqlstate" '\qecho :LAST_ERROR_SQLSTATE' >&"${HOLDER[1]}"
-    release ROLLBACK
-}
-release_sqlstate() { cat "$WORK/sqlstate"; }
 
 # In these functions, TABLE VALUE means the shard that stores this value of the table's distribution column.
 placement() { echo "pg_dist_shard_placement WHERE shardid = get_shard_id_for_distribution_column('$1', '$2')"; }

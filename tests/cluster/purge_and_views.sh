@@ -97,8 +97,9 @@ check 'size_bytes counts the late transactions of all nodes, within 64 kB' t \
 # A table is rewritten after a transaction has taken its snapshot.
 hold 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT FROM account'
 as_keeper -c 'ALTER TABLE accepted_message ADD extra float8 DEFAULT random()' -c 'ALTER TABLE accepted_message DROP extra'
-try_release "SELECT forget_scope('4')"
-check 'an erasure with the old snapshot has a serialization failure' 40001 "$(release_sqlstate)"
+check 'an erasure with the old snapshot has a serialization failure' 'ERROR:  40001' \
+    "$(holder_errors "SELECT forget_scope('4')")"
+release
 
 check 'a request is erased' t "$(as_operator -c "SELECT forget_request('4', 'pay:v1', '1')")"
 check 'an erased record gets the current time' t "$(as_operator -c "SELECT completed_at BETWEEN now() - interval '1 hour' AND now()

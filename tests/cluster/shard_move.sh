@@ -68,8 +68,9 @@ for read in 'SELECT balance FROM account WHERE account_id = 1' \
     plan_move account 1
     hold "$read" "$BYSTANDER"
     PGUSER=postgres setup -c "$(move_sql account 1 "$DESTINATION")"
-    try_release "SELECT debit_once(1, 'late', 1); COMMIT"
-    check "a debit has a serialization failure if the shard has moved since: $read" 40001 "$(release_sqlstate)"
+    check "a debit has a serialization failure if the shard has moved since: $read" 'ERROR:  40001' \
+        "$(holder_errors "SELECT debit_once(1, 'late', 1); COMMIT")"
+    release
 done
 check 'a retry of the failed debit succeeds' '{"balance": 999799}' \
     "$(on "$BYSTANDER" -c BEGIN -c "SELECT debit_once(1, 'late', 1)" -c COMMIT)"

@@ -54,3 +54,5 @@ fails() { if "$@" 2>&1; then assertion_failed "$*" failure success; fi; }
 succeeds() { if "$@" >/dev/null 2>&1; then echo yes; else echo no; fi; }
 # matching GREP_ARGUMENT...: like grep, but finding no line is not an error.
 matching() { grep "$@" || [ $? = 1 ]; }
+# differences DIFF_ARGUMENT...: like diff, but a difference is not an error.
+differences() { diff "$@" || [ $? = 1 ]; }

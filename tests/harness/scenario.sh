@@ -12,6 +12,8 @@ on_exit rm -rf "$WORK"
 # run PSQL_ARGUMENT...: runs psql in PGDATABASE, and fails at the first error. Unlike 'sql', it prints errors and
 # warnings with the results, so that a check notices them. If "$(run ...)" fails, the error is in the server log.
 run() { sql "$@" 2>&1; }
+# named COMMAND...: prints the results of a psql command, such as 'run -c ...', as 'column=value column=value'.
+named() { "$@" --expanded --field-separator = | matching . | paste -sd ' '; }
 # sqlstate_of COMMAND...: prints the SQLSTATE with which a psql command, such as 'run -c ...', must fail.
 sqlstate_of() { fails "$@" -v VERBOSITY=sqlstate | grep 'ERROR:  ' | sed 's/.*ERROR:  //'; }
 # new_database NAME [OWNER]: creates an empty database, and makes it the default.

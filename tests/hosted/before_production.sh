@@ -12,8 +12,8 @@ blocks() {
 }
 # Runs the manual's monitoring query, and prints the names of the alerts.
 alerts() { blocks sql IdempotencyPurgeSlow | run -U jobs | cut -d '|' -f 1 | sort | xargs; }
-request() { fields -U webapp -c "SELECT replayed FROM idempotency.run_sql_once('ada', 'http:v1', '$1', '{}', 'SELECT 1')"; }
-debit() { fields -U webapp -c "SELECT replayed FROM idempotency.debit_request(1, '$1', 10)" "${@:2}"; }
+request() { named run -U webapp -c "SELECT replayed FROM idempotency.run_sql_once('ada', 'http:v1', '$1', '{}', 'SELECT 1')"; }
+debit() { named run -U webapp -c "SELECT replayed FROM idempotency.debit_request(1, '$1', 10)" "${@:2}"; }
 keys_of() { run -c "SELECT request_key FROM idempotency.idempotency_keys WHERE operation = '$1'"; }
 
 run -U postgres -c 'ALTER ROLE tenant CREATEROLE'

@@ -35,7 +35,7 @@ run -c "SELECT define_operation('accept:v1', max_request_bytes => 1000, retentio
     -c "SELECT define_operation('refuse:v1', save_refusals => true, max_response_bytes => 10001)"
 check 'a number of 1000 digits fits, and one of 1001 does not' 'accepted failed' \
     "$(results -c "SELECT verdict FROM accept_messages('s', '{a,b}', '{1e999,1e1000}')")"
-check 'a long refusal is returned whole, and stored truncated' 'bytes=18000 bytes=10000' "$(fields -c "
+check 'a long refusal is returned whole, and stored truncated' 'bytes=18000 bytes=10000' "$(named run -c "
     SELECT octet_length(r.message) AS bytes FROM unnest('{k,k}'::text[]) AS k,
         run_sql_once('s', 'refuse:v1', k, '1', 'DO ''BEGIN RAISE USING MESSAGE = repeat(chr(233), 9000); END''') AS r")"
 
@@ -54,7 +54,7 @@ check 'a status may have a decimal point' '{"total": 100.00}|201' \
 run -c "CREATE FUNCTION public.f(jsonb) RETURNS jsonb RETURN '1'::jsonb" \
     -c "CREATE FUNCTION public.f(jsonb, int DEFAULT 0) RETURNS jsonb RETURN '2'::jsonb"
 check 'the named overload runs, and no operator remains' 'response=1 count=0' \
-    "$(fields -c "SELECT response FROM run_once('s', 'a:v1', 'f', '1', 'public.f(jsonb)')" \
+    "$(named run -c "SELECT response FROM run_once('s', 'a:v1', 'f', '1', 'public.f(jsonb)')" \
         -c 'SELECT count(*) FROM pg_operator WHERE oprnamespace = pg_my_temp_schema()')"
 
 # A deferred trigger rejects the commit of an unfinished reservation, whatever the session's settings.
@@ -72,7 +72,7 @@ check 'a reservation can be completed after SET CONSTRAINTS' 'acquired completed
 # With sequential scans, 200 calls would read about 20000 rows of a table, and the last query would name that table.
 TABLES='idempotency_record, accepted_message, request_result'
 run -c "TRUNCATE $TABLES" -c "VACUUM ANALYZE $TABLES, accepted_position, idempotency_attempt_history"
-check 'calls use the indexes of tables that were analyzed while empty' count=200 "$(fields -c BEGIN -c "
+check 'calls use the indexes of tables that were analyzed while empty' count=200 "$(named run -c BEGIN -c "
     SELECT count(*) FROM generate_series(1, 200) AS n, CAST(n AS text) AS k,
         debit_once(1, k, 1), accept_message('s', k), accept_messages('t', ARRAY[k]), accept_position('s', k, 1),
         run_sql_once('s', 'a:v1', k, '1', 'SELECT 1'), begin_attempt('s', 'b:v1', k, '1', token => md5(k)::uuid) AS b,

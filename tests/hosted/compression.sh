@@ -14,7 +14,7 @@ INSERT INTO account VALUES (1, 0);
 SELECT configure_operation('a:v1', '{"max_request_bytes": 200000000, "max_response_bytes": 200000000}');
 SELECT FROM unnest('{completed,checkpoint,verdict}'::text[]) AS k, begin_attempt('s', 'a:v1', k, $BODY, '1 microsecond', $TOKEN);
 SQL
-fields -1 -f - >"$WORK/settings" <<SQL
+named run -1 -f - >"$WORK/settings" <<SQL
 SELECT FROM run_sql_once('s', 'a:v1', 'run', $BODY, 'SELECT \$1');
 SELECT response AS in_effect
   FROM run_sql_once('s', 'a:v1', 'effect', $BODY, 'SELECT current_setting(''default_toast_compression'')');
@@ -30,7 +30,7 @@ SELECT current_setting('default_toast_compression') AS after;
 SQL
 check "the caller's setting is unchanged" 'in_effect="pglz" after=pglz' "$(<"$WORK/settings")"
 # The calls have stored 6 requests, 4 large responses, 1 checkpoint and 3 messages.
-check 'all bodies use lz4' 'method=lz4 count=14' "$(fields -c "
+check 'all bodies use lz4' 'method=lz4 count=14' "$(named run -c "
     SELECT method, count(*) FROM (
         SELECT unnest(ARRAY[pg_column_compression(request), pg_column_compression(response), pg_column_compression(recovery_data)])
           FROM idempotency_record

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # wait_timeout bounds only the wait for a key, and batches, attempts and updates handle a lost race.
-# 'hold NAME' leaves a prepared transaction with the conflicting locks, and 'commit NAME' ends it.
+# A prepared transaction stands for another session that holds the conflicting locks.
 # SQLSTATE 55P03 is lock_not_available.
 . tests/hosted/lib/checks.sh
 install_edition sql
@@ -25,12 +25,12 @@ error_of() { run -c "SET idempotency.wait_timeout = '$1'; SET lock_timeout = '$2
 blocked_by() {
     "${@:2}" &
     await_lock
-    commit "$1"
+    commit_prepared "$1"
     wait
 }
 
 # Another transaction holds one key of each kind, and has locked account 2.
-hold keys "SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm'), accept_position('s', 't', 1),
+prepare_transaction keys "SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm'), accept_position('s', 't', 1),
         run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
     SELECT FROM account WHERE account_id = 2 FOR UPDATE"
 for call in "debit_once(1, 'k', 1)" "accept_message('s', 'm')" "accept_messages('s', '{m}')" \
@@ -47,23 +47,23 @@ check 'a debit waits for its account despite a wait_timeout of 0' none "$(<"$WOR
 
 # The batch finds that a exists, loses the race to insert b, and waits for c. During that wait, a and b are deleted.
 run -c "SELECT accept_message('s', 'a')"
-hold b "SELECT accept_message('s', 'b')"
-hold c "SELECT accept_message('s', 'c')"
+prepare_transaction b "SELECT accept_message('s', 'b')"
+prepare_transaction c "SELECT accept_message('s', 'c')"
 results -c "SELECT verdict FROM accept_messages('s', '{a,b,c}')" >"$WORK/batch" &
 await_lock
-commit b
+commit_prepared b
 await_lock
 run -c 'DELETE FROM accepted_message'
-commit c
+commit_prepared c
 wait
 check 'messages that are deleted during a batch are accepted again' 'accepted accepted duplicate' "$(<"$WORK/batch")"
 
 BEGIN_ATTEMPT="SELECT state, attempt FROM begin_attempt('s', 'b:v1', 'k', '1', token => md5('a')::uuid)"
-hold attempt "$BEGIN_ATTEMPT"
+prepare_transaction attempt "$BEGIN_ATTEMPT"
 check 'concurrent calls with one token get the same attempt' 'state=acquired attempt=1' \
-    "$(blocked_by attempt fields -c "$BEGIN_ATTEMPT")"
+    "$(blocked_by attempt named run -c "$BEGIN_ATTEMPT")"
 
-hold granting "SELECT grant_idempotency('app', 'use', '{*}')"
+prepare_transaction granting "SELECT grant_idempotency('app', 'use', '{*}')"
 check 'an update waits for a concurrent grant' '' "$(blocked_by granting install)"
 
 run -c BEGIN -f "$INSTALLER" -c "PREPARE TRANSACTION 'updating'"
@@ -75,7 +75,7 @@ for state in expired unknown; do
     run -c "SELECT FROM begin_attempt('s', 'c:v1', '$state', '1', '1 microsecond', $TOKEN)"
     if [ $state = unknown ]; then run -c "SELECT FROM mark_attempt_unknown('s', 'c:v1', '$state', $TOKEN)"; fi
     check "an $state attempt cannot be abandoned" unknown \
-        "$(hold abandon "SELECT state FROM abandon_request('s', 'c:v1', '$state')")"
+        "$(prepare_transaction abandon "SELECT state FROM abandon_request('s', 'c:v1', '$state')")"
     check "the $state attempt can be completed without a wait" none \
         "$(error_of 1h 10ms "complete_attempt('s', 'c:v1', '$state', $TOKEN, '1')")"
     run -c "ROLLBACK PREPARED 'abandon'"

@@ -27,7 +27,7 @@ trigger "idempotency_contract_supported" is disabled
 function find_position(text, text) is missing: run idempotency.sql again
 view idempotency_metrics is missing: run idempotency.sql again' "$(problems)"
 check 'the installer warns about each of the four triggers' 4 "$(install | matching -o WARNING | wc -l)"
-check 'the installer restores the objects and their privileges' '' "$(dump -s | diff_from "$WORK/healthy")"
+check 'the installer restores the objects and their privileges' '' "$(dump -s | differences "$WORK/healthy" -)"
 check 'the restored trigger rejects an unfinished reservation' 55000 \
     "$(sqlstate_of run -U app -c "SELECT FROM reserve_request('s', 'a:v1', 'k', '1')")"
 
@@ -44,7 +44,7 @@ constraint "account_balance_check" is missing
 index "idempotency_record_unfinished_idx" is missing' "$(problems)"
 check 'the installer warns about each of the four changes' 4 "$(install | matching -o WARNING | wc -l)"
 run -c 'SELECT next_statement FROM verify_idempotency()' | run
-check 'the reported statements restore the schema' '' "$(dump -s | diff_from "$WORK/healthy")"
+check 'the reported statements restore the schema' '' "$(dump -s | differences "$WORK/healthy" -)"
 
 run <<'SQL'
 ALTER TABLE accepted_position ALTER stream TYPE text COLLATE "default", ALTER position TYPE int4,
@@ -56,7 +56,7 @@ constraint "accepted_position_pkey" was changed' "$(problems)"
 
 run -c "INSERT INTO idempotency_record (scope, operation, request_key) VALUES ('s', 'a:v1', 'k')"
 check 'an unfinished record is reported' 'problem=reserved and never finished rows=1' \
-    "$(fields -c "SELECT problem, rows FROM verify_idempotency() WHERE table_name = 'idempotency_record'")"
+    "$(named run -c "SELECT problem, rows FROM verify_idempotency() WHERE table_name = 'idempotency_record'")"
 check 'only the owner can verify' 42501 "$(sqlstate_of run -U operator -c 'SELECT verify_idempotency()')"
 
 run -c 'DROP TABLE accepted_position CASCADE'

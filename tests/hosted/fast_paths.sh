@@ -36,16 +36,16 @@ for timeout in "'0'" NULL "'1 s'"; do
         "$(transaction "$(reserve $key a:v1 "$timeout")" "$(complete $key)" "$GENERAL_CALLS")"
 done
 check 'a retry is replayed in a read-only transaction' 'state=completed replayed=t response=7 http_status=201' \
-    "$(fields -1 -c 'SET TRANSACTION READ ONLY' \
+    "$(named run -1 -c 'SET TRANSACTION READ ONLY' \
         -c "SELECT state, replayed, response, http_status FROM reserve_request('s', 'a:v1', 'k1', '1', '0')")"
-check 'both calls return the stored record' 'replayed=f response=7 http_status=201 kept=02:00:00 same_times=t' "$(fields -c "
+check 'both calls return the stored record' 'replayed=f response=7 http_status=201 kept=02:00:00 same_times=t' "$(named run -c "
     CREATE TEMP TABLE first AS SELECT * FROM reserve_request('s', 'kept:v1', 'k', '1', '0');
     CREATE TEMP TABLE last AS SELECT * FROM complete_request('s', 'kept:v1', 'k', '7', 201);
     SELECT f.replayed OR l.replayed AS replayed, l.response, l.http_status, l.expires_at - l.completed_at AS kept,
            (f.created_at, l.created_at, l.completed_at) = (r.created_at, r.created_at, r.completed_at) AS same_times
       FROM first AS f, last AS l, find_request('s', 'kept:v1', 'k') AS r")"
 check 'without a retention, a key never expires' 'state=acquired replayed=f response=7 http_status=201 expires_at= in_order=t' \
-    "$(fields -1 -c "$(reserve forever)" -c "
+    "$(named run -1 -c "$(reserve forever)" -c "
         SELECT replayed, response, http_status, expires_at, completed_at >= created_at AS in_order
           FROM complete_request('s', 'a:v1', 'forever', '7', 201)")"
 check "the caller's lock_timeout is restored" 'acquired 7s completed' \
@@ -83,24 +83,24 @@ check 'a transient status is not stored' 'acquired ERROR:  55000' \
     "$(fails transaction "$(reserve k busy:v1)" "$(complete k busy:v1 "'7'" 429)")"
 
 # A prepared transaction holds the key. A wait_timeout of NULL selects that of the contract.
-hold held "$(reserve held busy:v1); $(complete held busy:v1)"
+prepare_transaction held "$(reserve held busy:v1); $(complete held busy:v1)"
 for timeout in "'0'" NULL; do
     check "with wait_timeout $timeout, a held key is in progress" 'CONSTRAINT NAME:  idempotency_in_progress' \
         "$(fails run -v VERBOSITY=verbose -c "$(reserve held busy:v1 "$timeout")" | matching ^CONSTRAINT)"
 done
 run -c "ROLLBACK PREPARED 'held'"
 
-hold winner "$(reserve lost); $(complete lost)"
+prepare_transaction winner "$(reserve lost); $(complete lost)"
 transaction "$(reserve lost a:v1 NULL)" "$(reserve next)" "$COMPLETE_CURRENT" >"$WORK/lost" &
 await_lock
-commit winner
+commit_prepared winner
 wait
 check 'a call that loses the race replays, and leaves no reservation open' 'completed acquired completed' "$(<"$WORK/lost")"
 
-hold table 'LOCK idempotency_record IN SHARE MODE'
+prepare_transaction table 'LOCK idempotency_record IN SHARE MODE'
 transaction "$(reserve locked)" "$COMPLETE_CURRENT" 'SHOW lock_timeout' >"$WORK/locked" &
 await_lock "waitstart < clock_timestamp() - interval '20 ms'"
-commit table
+commit_prepared table
 wait
 check 'a call waits for a locked table, and restores lock_timeout to 0' 'acquired completed 0' "$(<"$WORK/locked")"
 

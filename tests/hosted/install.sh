@@ -41,7 +41,7 @@ check 'an update finds the schema without a search_path' '' "$(run -f "$INSTALLE
 check 'updates put no second copy in public' 0 "$(objects_in public)"
 check 'only the owner can update' 42501 "$(sqlstate_of install -U postgres)"
 check "an update keeps the caller's settings" 'search_path=idempotency check_function_bodies=on current_schema=public' \
-    "$(fields -c BEGIN -c 'SET LOCAL search_path = idempotency' -f "$INSTALLER" \
+    "$(named run -c BEGIN -c 'SET LOCAL search_path = idempotency' -f "$INSTALLER" \
         -c 'SHOW search_path' -c 'SHOW check_function_bodies' -c COMMIT -c 'SELECT current_schema()')"
 
 run -c "CREATE OR REPLACE FUNCTION idempotency.idempotency_sql_version() RETURNS text RETURN '10.0.0'"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The installer locks only what it changes, and holds no lock while it waits.
-# 'hold NAME' leaves a prepared transaction with the conflicting locks, and 'commit NAME' ends it.
+# A prepared transaction stands for another session that holds the conflicting locks.
 # SQLSTATE 55P03 is lock_not_available.
 . tests/hosted/lib/checks.sh
 PGOPTIONS+=' -c client_min_messages=error -c statement_timeout=120s'
@@ -16,12 +16,12 @@ CALL="SELECT FROM accept_message('s', gen_random_uuid()::text),
 MONITOR=$(printf 'SELECT FROM idempotency_%s;' attention metrics keys operations purge_progress)
 
 install_edition sql
-hold busy "$CALL; $MONITOR"
+prepare_transaction busy "$CALL; $MONITOR"
 check 'a run with nothing to change waits for no call or query' '' "$(run -c "SET lock_timeout = '5s'" -f "$INSTALLER")"
-commit busy
+commit_prepared busy
 check 'an uncommitted run with nothing to change blocks no call or query' '' \
     "$(run -c BEGIN -f "$INSTALLER" -c "PREPARE TRANSACTION 'run'" -c "SET lock_timeout = '5s'" -c "$CALL" -c "$MONITOR")"
-commit run
+commit_prepared run
 
 # Two views and a trigger need repair. An open query uses one of the views, and an open call uses the trigger's table.
 dump -s >"$WORK/healthy"
@@ -29,19 +29,19 @@ definition=$(run -c "SELECT rtrim(pg_get_viewdef('idempotency_purge_progress'), 
 run -c 'ALTER VIEW idempotency_keys RESET (security_barrier)' \
     -c "CREATE OR REPLACE VIEW idempotency_purge_progress WITH (security_barrier) AS $definition LIMIT 0" \
     -c 'ALTER TABLE idempotency_record DISABLE TRIGGER idempotency_record_finished'
-hold call "$CALL"
-hold query 'SELECT FROM idempotency_purge_progress'
+prepare_transaction call "$CALL"
+prepare_transaction query 'SELECT FROM idempotency_purge_progress'
 check "the caller's lock_timeout applies" 55P03 "$(sqlstate_of run -c "SET lock_timeout = '10ms'" -f "$INSTALLER")"
 run -c BEGIN -c "SET lock_timeout = '1h'" -f "$INSTALLER" -c 'SHOW lock_timeout' -c COMMIT >"$WORK/repair" &
 await_only idempotency_purge_progress
 check 'calls continue while a repair waits for a query' '' "$(run -c "$CALL")"
-commit query
+commit_prepared query
 await_only idempotency_record
 check 'queries continue while a repair waits for a call' '' "$(run -c 'SELECT FROM idempotency_purge_progress')"
-commit call
+commit_prepared call
 wait
 check 'the repair keeps lock_timeout' 1h "$(<"$WORK/repair")"
-check 'the repair restores the schema' '' "$(dump -s | diff_from "$WORK/healthy")"
+check 'the repair restores the schema' '' "$(dump -s | differences "$WORK/healthy" -)"
 
 # Each earlier release is updated during an open query.
 for old in tests/upgrade/*/hosted.sql; do
@@ -50,10 +50,10 @@ for old in tests/upgrade/*/hosted.sql; do
     run -1 -f "$old"
     # Version 0.2.0 has no views.
     busy=$(run -c "SELECT COALESCE(to_regclass('idempotency_attention'), 'idempotency_record')")
-    hold busy "SELECT FROM $busy"
+    prepare_transaction busy "SELECT FROM $busy"
     run -f "$INSTALLER" >"$WORK/update" &
     await_only idempotency_
-    commit busy
+    commit_prepared busy
     wait
     check "the update from $release waits for $busy without a lock, and succeeds" '' "$(<"$WORK/update")"
 done

@@ -5,7 +5,7 @@ install_edition sql
 
 BEGIN_OLD="SELECT state, attempt FROM begin_attempt('s', 'a:v1', 'old', '1', NULL)"
 run -c "SELECT define_operation('a:v1', lease => '20 days', repeatable => true)"
-check 'an attempt begins with a lease of 20 days' 'state=acquired attempt=1' "$(fields -c "$BEGIN_OLD")"
+check 'an attempt begins with a lease of 20 days' 'state=acquired attempt=1' "$(named run -c "$BEGIN_OLD")"
 
 # Generates an installer from a copy of the source in which max_lease_days is 7.
 cp -r Cargo.toml sql src "$WORK"
@@ -19,7 +19,7 @@ check 'the update to a limit of 7 days succeeds' '' "$(install)"
 check 'a lease of 8 days is rejected as invalid' 22023 \
     "$(sqlstate_of run -c "SELECT begin_attempt('s', 'a:v1', 'new', '1', '8 days')")"
 check 'the stored lease is still running' in_progress "$(run -c "SELECT state FROM find_request('s', 'a:v1', 'old')")"
-check 'a retry does not take over the attempt' 'state=in_progress attempt=1' "$(fields -c "$BEGIN_OLD")"
+check 'a retry does not take over the attempt' 'state=in_progress attempt=1' "$(named run -c "$BEGIN_OLD")"
 check 'verify_idempotency accepts the stored lease' '' "$(problems)"
 check "a new attempt gets the contract's lease only up to the limit" t \
     "$(run -c "SELECT lease_until < now() + interval '8 days' FROM begin_attempt('s', 'a:v1', 'new', '1')")"

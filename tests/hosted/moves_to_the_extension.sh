@@ -51,7 +51,7 @@ ROLLBACK;
 SQL
 }
 complete_and_purge() {
-    fields -c BEGIN -c "SELECT state, replayed FROM complete_attempt('s', 'charge:v1', 'running', $TOKEN, '3')" \
+    named run -c BEGIN -c "SELECT state, replayed FROM complete_attempt('s', 'charge:v1', 'running', $TOKEN, '3')" \
         -c 'SELECT purge_idempotency_batch(1) AS purged' -c ROLLBACK
 }
 
@@ -75,7 +75,7 @@ tenant_database extension
 install_edition extension
 create_application
 move_from hosted
-check 'the extension replays the keys and derives the same provider keys' '' "$(state | diff_from "$WORK/state")"
+check 'the extension replays the keys and derives the same provider keys' '' "$(state | differences "$WORK/state" -)"
 check 'the extension has every signature and setting of the SQL edition' '' "$(interface | comm -23 "$WORK/interface" -)"
 check 'the extension completes the running attempt' 'state=completed replayed=f purged=0' "$(complete_and_purge)"
 
@@ -90,7 +90,7 @@ check 'the SQL edition rejects a contract with a digest' 'ERROR:  0A000' \
     "$(fails move_from extension -T idempotency.idempotency_grant)"
 run -d extension -c "SELECT drop_operation('digest:v1'), drop_operation('accept:v1')"
 move_from extension -T idempotency.idempotency_grant
-check 'the SQL edition replays the keys after the move back' '' "$(state | diff_from "$WORK/state")"
+check 'the SQL edition replays the keys after the move back' '' "$(state | differences "$WORK/state" -)"
 check 'the SQL edition completes the running attempt' 'state=completed replayed=f purged=0' "$(complete_and_purge)"
 for call in "reserve_request('s', 'digest:v1', 'k', '1')" "begin_attempt('s', 'digest:v1', 'k', '1')" \
     "accept_message('s', 'digest', '1')" "accept_messages('s', '{digest}', '{1}')"; do

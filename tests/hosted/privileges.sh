@@ -8,7 +8,7 @@ PGOPTIONS=''
 
 run -c 'ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app' -c 'ALTER DEFAULT PRIVILEGES GRANT ALL ON FUNCTIONS TO app'
 install_edition sql
-check 'default privileges do not apply' 'functions=0 tables=0' "$(fields -U app -c "
+check 'default privileges do not apply' 'functions=0 tables=0' "$(named run -U app -c "
     SELECT count(*) AS functions FROM pg_proc
      WHERE pronamespace = 'idempotency'::regnamespace AND has_function_privilege(oid, 'EXECUTE');
     SELECT count(*) AS tables FROM pg_class
@@ -45,7 +45,7 @@ check "only known routines resolve names under the caller's search_path" "$KNOWN
 # privileges. The test compiles the functions through plpgsql_validator under a hostile search_path. Arguments with
 # conflicting collations then make the calls reuse those compiled versions.
 # The temporary domains, and the temporary copies of the row types, raise an error when the owner uses them.
-fields -U app >"$WORK/types" <<'SQL'
+named run -U app >"$WORK/types" <<'SQL'
 CREATE FUNCTION pg_temp.is_caller() RETURNS boolean LANGUAGE plpgsql
     AS $$ BEGIN IF current_user <> 'app' THEN RAISE 'runs as %', current_user; END IF; RETURN true; END $$;
 CREATE DOMAIN pg_temp.text AS pg_catalog.text CHECK (pg_temp.is_caller());
@@ -90,7 +90,7 @@ run -U postgres -c 'CREATE ROLE viewer LOGIN'
 # per-level helper functions it can execute.
 shown_to() {
     run -c "SELECT revoke_idempotency('viewer'); SELECT grant_idempotency('viewer', string_to_table('$*', ' '), '{*}')" >&2
-    fields -U viewer -c "
+    named run -U viewer -c "
         SELECT request, recovery_data AS data, token IS NOT NULL AS token, provider_key IS NOT NULL AS provider_key
           FROM find_attempt('s', 'charge:v1', 'shown');
         SELECT count(*) AS helpers FROM pg_proc
@@ -115,9 +115,9 @@ MAINTENANCE=('SELECT state FROM claim_stale_attempts(1)'
 check 'level use cannot read the views' 'ERROR:  42501' "$(until_error -U app -c "$VIEWS")"
 
 grant operator read
-check 'the views hide requests from level read' 'kind=stale request= token=f operations=4' "$(fields -U operator -c "$VIEWS")"
+check 'the views hide requests from level read' 'kind=stale request= token=f operations=4' "$(named run -U operator -c "$VIEWS")"
 check 'level read has the monitoring views' 'stale_attempts=1 executed_total= without_key=' \
-    "$(fields -U operator -c 'SELECT FROM idempotency_purge_progress, idempotency_estimate LIMIT 0' \
+    "$(named run -U operator -c 'SELECT FROM idempotency_purge_progress, idempotency_estimate LIMIT 0' \
         -c "SELECT stale_attempts, executed_total, without_key FROM idempotency_metrics WHERE operation = 'charge:v1'")"
 version=$(run -c 'SELECT idempotency_sql_version()')
 for role in app operator; do
@@ -125,7 +125,7 @@ for role in app operator; do
 done
 
 grant operator support
-check 'the views show requests to level support' 'kind=stale request=1 token=f operations=4' "$(fields -U operator -c "$VIEWS")"
+check 'the views show requests to level support' 'kind=stale request=1 token=f operations=4' "$(named run -U operator -c "$VIEWS")"
 for role in app operator; do
     check "$role cannot reconcile, erase or purge" 42501 "$(sqlstates $role "${MAINTENANCE[@]}")"
     check "$role cannot read the history" 42501 "$(sqlstate_of run -U $role -c 'TABLE idempotency_attempt_events')"
@@ -133,9 +133,9 @@ done
 
 grant operator operate
 check 'level operate reads the history' begun "$(run -U operator -c 'SELECT DISTINCT event FROM idempotency_attempt_events')"
-check 'the views show tokens to level operate' 'kind=stale request=1 token=t operations=4' "$(fields -U operator -c "$VIEWS")"
+check 'the views show tokens to level operate' 'kind=stale request=1 token=t operations=4' "$(named run -U operator -c "$VIEWS")"
 check 'level operate can reconcile, erase and purge' 'state=unknown state=refused forget_request=t forget_scope=0 purged=0' \
-    "$(printf '%s;\n' "${MAINTENANCE[@]}" | fields -U operator)"
+    "$(printf '%s;\n' "${MAINTENANCE[@]}" | named run -U operator)"
 
 run -c "SELECT revoke_idempotency('operator', 'operate')"
 check 'revoking one level keeps the others' 'completed ERROR:  42501' \

@@ -33,7 +33,7 @@ others_are_rejected() {
 works_with_owner() {
     check "$route: a retry is replayed" t "$(run -U app -c "SELECT replayed FROM debit_request(1, 'k', 100)")"
     check "$route: level read has the views, without requests" 'request_key=k request= records=1' \
-        "$(fields -U operator -c 'SELECT request_key, request FROM idempotency_keys' -c 'TABLE idempotency_purge_progress' \
+        "$(named run -U operator -c 'SELECT request_key, request FROM idempotency_keys' -c 'TABLE idempotency_purge_progress' \
             -c 'SELECT records FROM idempotency_estimate')"
     check "$route: $1 owns the tables, and finds no problem" "$1" \
         "$(run -U "$1" -c "SELECT verify_idempotency(); SELECT relowner::regrole FROM pg_class WHERE oid = 'account'::regclass")"

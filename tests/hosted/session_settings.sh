@@ -13,9 +13,9 @@ odd() { PGOPTIONS="$PGOPTIONS $ODD" "$@"; }
 
 install_edition sql
 dump -s >"$WORK/plain"
-check 'an update under odd settings changes nothing' '' "$(odd run -f "$INSTALLER"; dump -s | diff_from "$WORK/plain")"
+check 'an update under odd settings changes nothing' '' "$(odd run -f "$INSTALLER"; dump -s | differences "$WORK/plain" -)"
 tenant_database sql
-check 'odd settings give the same new installation' '' "$(odd run -f "$INSTALLER"; dump -s | diff_from "$WORK/plain")"
+check 'odd settings give the same new installation' '' "$(odd run -f "$INSTALLER"; dump -s | differences "$WORK/plain" -)"
 SHOW='SHOW quote_all_identifiers; SHOW standard_conforming_strings'
 check 'the installer keeps the settings' "$(odd run -c "$SHOW")" "$(odd run -c BEGIN -f "$INSTALLER" -c "$SHOW")"
 tenant_database extension
@@ -46,11 +46,11 @@ for edition in sql extension; do
     PGDATABASE=$edition
     grant app use operator operate
     check "$edition: odd settings cause no false problem" '' "$(odd problems)"
-    usual=$(fields -f "$WORK/calls.sql")
+    usual=$(named results -f "$WORK/calls.sql")
     check_match "$edition: under the usual settings, only the last three calls fail" \
         '^state=completed seconds=93600.000000 state=acquired state=completed state=acquired purged=0 keys=3 '\
 'ERROR:  idempotency key reused.*ERROR.*ERROR' "$usual"
-    check "$edition: odd settings give the same results and errors" "$usual" "$(odd fields -f "$WORK/calls.sql")"
+    check "$edition: odd settings give the same results and errors" "$usual" "$(odd named results -f "$WORK/calls.sql")"
 
     run -c 'ALTER TABLE account DROP CONSTRAINT account_balance_check' -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
     check "$edition: odd settings hide no real problem" 'constraint "account_balance_check" is missing

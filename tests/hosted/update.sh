@@ -10,7 +10,7 @@ grant app use
 run -c 'GRANT EXECUTE ON FUNCTION find_request TO operator' -c 'INSERT INTO account VALUES (1, 1000)' \
     -c "CREATE VIEW public.found AS SELECT state FROM find_request('s', 'a:v1', 'k')"
 calls() {
-    fields -U app -c "SELECT debit_once(1, 'k', 100) AS debit" \
+    named run -U app -c "SELECT debit_once(1, 'k', 100) AS debit" \
         -c "SELECT replayed, response FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')" \
         -c "SELECT accept_message('s', 'm', '1') AS accepted" -c "SELECT state FROM abandon_request('s', 'a:v1', 'abandoned')"
 }
@@ -21,14 +21,14 @@ run -U postgres -c 'SET session_replication_role = replica' -c "SELECT state FRO
 run -c 'CREATE TABLE accepted_position ()'
 dump >"$WORK/before"
 check 'an update fails if a new table name is taken' 42P07 "$(sqlstate_of install)"
-check 'a failed update changes nothing' '' "$(dump | diff_from "$WORK/before")"
+check 'a failed update changes nothing' '' "$(dump | differences "$WORK/before" -)"
 run -c 'DROP TABLE accepted_position'
 
 check 'the update succeeds with psql -1, as the old manual advised' '' "$(install -1)"
 check 'the keys are replayed' 'debit={"balance": 900} replayed=t response=7 accepted=f state=abandoned' "$(calls)"
 check 'dependent objects remain' completed "$(run -c 'TABLE public.found')"
 check 'app gains the new functions of level use' 'state=acquired accept_position=t' \
-    "$(fields -U app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)")"
+    "$(named run -U app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)")"
 check 'app gains no function of another level' 42501 "$(sqlstate_of run -U app -c "SELECT forget_scope('s')")"
 check 'a privilege on a single function remains, and is not extended' 'completed ERROR:  42501' \
     "$(until_error -U operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")"
@@ -41,7 +41,7 @@ for call in "reserve_request($PENDING, '1')" "complete_request($PENDING, '1')" "
         "$(until_error -U app -c BEGIN -c "SELECT state FROM reserve_request('s', 'a:v1', 'other', '1')" -c "SELECT $call")"
 done
 check 'the owner can reconcile a committed reservation' 'state=completed response=5' \
-    "$(fields -c "SELECT state FROM reconcile_attempt($PENDING, 'completed', 'checked', '5')" \
+    "$(named run -c "SELECT state FROM reconcile_attempt($PENDING, 'completed', 'checked', '5')" \
         -c "SELECT response FROM reserve_request($PENDING, '1')")"
 
 # Saves the privileges, except operator's single grant, for the comparison with a new installation.
@@ -50,14 +50,14 @@ privileges >"$WORK/privileges"
 
 run -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
 dump >"$WORK/updated"
-check 'a second run changes nothing, not even a revoked privilege' '' "$(install; dump | diff_from "$WORK/updated")"
+check 'a second run changes nothing, not even a revoked privilege' '' "$(install; dump | differences "$WORK/updated" -)"
 
 dump -s -x -n idempotency >"$WORK/definitions"
 tenant_database fresh
 install_edition sql
-check 'a new installation has the same definitions' '' "$(dump -s -x -n idempotency | diff_from "$WORK/definitions")"
+check 'a new installation has the same definitions' '' "$(dump -s -x -n idempotency | differences "$WORK/definitions" -)"
 grant app use
-check 'a new installation has the same privileges' '' "$(privileges | diff_from "$WORK/privileges")"
+check 'a new installation has the same privileges' '' "$(privileges | differences "$WORK/privileges" -)"
 
 # The updated database, hosted, is dumped and restored.
 run -d hosted -c "SELECT define_operation('a:v1', retention => '30 days')"
@@ -65,4 +65,4 @@ run -U postgres -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
 dump -d hosted | run -d restored
 check 'a restored database can be updated' '' "$(install -d restored)"
 check 'a restore keeps grants, keys and retentions' 'replayed=t expires=t' \
-    "$(fields -U app -d restored -c "SELECT replayed, expires_at > now() AS expires FROM reserve_request('s', 'a:v1', 'k', '1')")"
+    "$(named run -U app -d restored -c "SELECT replayed, expires_at > now() AS expires FROM reserve_request('s', 'a:v1', 'k', '1')")"

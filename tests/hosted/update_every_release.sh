@@ -35,9 +35,9 @@ for file in tests/upgrade/*/hosted.sql; do
         from="$release, open to $grantee"
         check "$from: the update warns only about a blanket grant" "$warning" "$(install)"
         if [ "$release" = 0.2.0 ]; then grant operator read; fi
-        check "$from: definitions and privileges are those of a new installation" '' "$(state | diff_from "$WORK/fresh")"
+        check "$from: definitions and privileges are those of a new installation" '' "$(state | differences "$WORK/fresh" -)"
         check "$from: the key is replayed" 'replayed=t response=7' \
-            "$(fields -U app -c "SELECT replayed, response FROM reserve_request('s', 'a:v1', 'k', '1')")"
+            "$(named run -U app -c "SELECT replayed, response FROM reserve_request('s', 'a:v1', 'k', '1')")"
         check "$from: verify_idempotency finds no problem" '' "$(problems)"
     done
 done

@@ -37,7 +37,7 @@ check 'blanket cannot sync the grants' 42501 "$(sqlstate_of run -U blanket -c "$
 
 grant_all_to PUBLIC
 check 'operator keeps level read, and does not gain support' 'request_key=m support=f' \
-    "$(fields -U operator -c "SELECT request_key, idempotency_has_access('support') AS support FROM idempotency_keys")"
+    "$(named run -U operator -c "SELECT request_key, idempotency_has_access('support') AS support FROM idempotency_keys")"
 check 'operator does not gain level use' 42501 "$(sqlstate_of run -U operator -c "$ACCEPT")"
 
 # The owner removes both wholesale grants.

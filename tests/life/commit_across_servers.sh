@@ -11,4 +11,4 @@ new_database servers
 name=request/commit_across_servers
 "$PSQL" -X -a -q <"tests/regress/sql/$name.sql" >"$WORK/output" 2>&1
 check 'preloading does not change the output of the regression file' '' \
-    "$(diff "tests/regress/expected/$name.out" "$WORK/output" 2>&1 || true)"
+    "$(differences "tests/regress/expected/$name.out" "$WORK/output")"

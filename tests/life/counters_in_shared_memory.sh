@@ -3,6 +3,7 @@
 # the library before PostgreSQL 17, and work with it on every version. A flood of new operation names does not evict
 # existing counters, and a lack of shared memory never fails a call.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 COUNTERS="SELECT format('executed=%s replayed=%s waited=%s in_progress=%s',
     executed_total, replayed_total, waited_total, in_progress_total) FROM idempotency_metrics"
 REASON='SELECT DISTINCT not_counted_because FROM idempotency_metrics'
@@ -52,14 +53,13 @@ check 'every concurrent call is counted in its own database' 'executed=2000 repl
     "$(counters debit:v1)"
 
 # On each access path, three calls use a key that an open transaction holds. Two of them fail with 55P03 (in progress).
-coproc HOLDER { sql >/dev/null; }
+open_session
 waited=0 in_progress=0
 check_wait_counters() { check_match "$1" " waited=$waited in_progress=$in_progress\$" "$(counters accept:v1)"; }
 for access in auto spi; do
     accept="SELECT FROM accept_message('s', '$access')"
     set_access="SET idempotency.table_access = $access"
-    say "BEGIN; $accept; SET LOCAL application_name = holder_$access;" >&"${HOLDER[1]}"
-    wait_for 1 run -c "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'holder_$access'"
+    in_session "BEGIN; $accept"
 
     run -c "$set_access" -c "$accept" &
     wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"
@@ -76,10 +76,10 @@ for access in auto spi; do
     waited=$((waited + 1)) in_progress=$((in_progress + 1))
     check_wait_counters "$access: a call that times out counts as waited and in progress"
 
-    say 'ROLLBACK;' >&"${HOLDER[1]}"
+    in_session ROLLBACK
     wait $!
 done
-say '\q' >&"${HOLDER[1]}"
+close_session
 check 'both rolled-back calls and both waiting calls count as executed' 'executed=4 replayed=0 waited=4 in_progress=4' \
     "$(counters accept:v1)"
 

@@ -72,10 +72,7 @@ check_match 'the first calls consume their messages' consumed=50 "$first_respons
 retry_responses=$(make_calls)
 check 'retries return the first responses, but consume no message' "${first_responses/consumed=50/consumed=0}" "$retry_responses"
 database_state >"$WORK/original"
-state_changes() {
-    database_state >"$WORK/restored"
-    diff "$WORK/original" "$WORK/restored" 2>&1 || true
-}
+state_changes() { database_state | differences "$WORK/original" -; }
 
 check_restored_database() {
     local lookup="SELECT count(*) FROM bank.find_request('t1', 'pay:v1', 'k')"

@@ -50,7 +50,7 @@ RETRY[message]="${CALL[message]} IS NULL"
 CALL[request]="SELECT replayed FROM run_once('s', 'test:v1', 'KEY', to_jsonb('KEY'::text), 'effect(jsonb)')"
 RETRY[request]=${CALL[request]}
 QUERY_CANCELED='ERROR:  57014' ADMIN_SHUTDOWN='FATAL:  57P01'
-BOUNDED="SET idempotency.wait_timeout = '10min';"
+WITH_WAIT_TIMEOUT="SET idempotency.wait_timeout = '10min';"
 keys_used=0
 
 # interrupt_by METHOD KIND OBSTACLE BLOCKING_STATEMENT [CALLER_SETTING]: blocks a call, interrupts it, and retries it.
@@ -58,7 +58,7 @@ interrupt_by() {
     local method=$1 kind=$2 obstacle=$3 blocking=$4 setting=${5:-} key=k$((++keys_used))
     local label="$access, $kind waiting for $obstacle, $method" timeout=0 error=$QUERY_CANCELED
     local call=${CALL[$kind]//KEY/$key} retry=${RETRY[$kind]//KEY/$key}
-    if [ "$setting" = "$BOUNDED" ]; then label+=' with wait_timeout'; fi
+    if [ "$setting" = "$WITH_WAIT_TIMEOUT" ]; then label+=' with wait_timeout'; fi
     case $method in
     statement_timeout) timeout=700ms ;;
     terminate) error=$ADMIN_SHUTDOWN ;;
@@ -90,22 +90,22 @@ interrupt() { # KIND OBSTACLE BLOCKING_STATEMENT [CALLER_SETTING]
     interrupt_by cancel "$@"
     interrupt_by terminate "$@"
     # statement_timeout acts like a cancel, except that a bounded wait has a second timer running.
-    if [[ -n ${LONG:-} || ${4:-} = "$BOUNDED" ]]; then interrupt_by statement_timeout "$@"; fi
+    if [[ -n ${LONG:-} || ${4:-} = "$WITH_WAIT_TIMEOUT" ]]; then interrupt_by statement_timeout "$@"; fi
 }
 
 lock_account='SELECT FROM account WHERE account_id = 1 FOR UPDATE'
 for access in auto spi; do
     run -c "ALTER DATABASE given_up SET idempotency.table_access = $access"
     interrupt debit 'its key' "${CALL[debit]}"
-    interrupt debit 'its key' "${CALL[debit]}" "$BOUNDED"
+    interrupt debit 'its key' "${CALL[debit]}" "$WITH_WAIT_TIMEOUT"
     interrupt message 'its key' "${CALL[message]}"
     interrupt request 'its key' "${CALL[request]}"
-    interrupt request 'its key' "${CALL[request]}" "$BOUNDED"
+    interrupt request 'its key' "${CALL[request]}" "$WITH_WAIT_TIMEOUT"
     interrupt debit 'its account' "$lock_account"
-    interrupt debit 'its account' "$lock_account" "$BOUNDED"
+    interrupt debit 'its account' "$lock_account" "$WITH_WAIT_TIMEOUT"
     interrupt message 'its account' "$lock_account"
     interrupt request 'the record table' 'LOCK TABLE idempotency_record IN SHARE MODE'
-    interrupt debit 'the record table' 'LOCK TABLE request_result IN SHARE MODE' "$BOUNDED"
+    interrupt debit 'the record table' 'LOCK TABLE request_result IN SHARE MODE' "$WITH_WAIT_TIMEOUT"
     interrupt debit 'the account table' 'LOCK TABLE account IN ACCESS EXCLUSIVE MODE'
     interrupt request 'its slow effect' 'SELECT 1' "SET app.slow = 'yes';"
 done
@@ -114,7 +114,7 @@ done
 run -c 'CREATE INDEX ON idempotency_record (gate(created_at))'
 hold gatekeeper 'SELECT pg_advisory_lock(1)'
 interrupt request 'a speculative insert' "SET app.gate = 'closed'; ${CALL[request]}"
-interrupt request 'a speculative insert' "SET app.gate = 'closed'; ${CALL[request]}" "$BOUNDED"
+interrupt request 'a speculative insert' "SET app.gate = 'closed'; ${CALL[request]}" "$WITH_WAIT_TIMEOUT"
 
 check 'the balance plus debits minus credits equals the initial balance' 1000000 \
     "$(run -c 'SELECT balance + (SELECT count(*) FROM request_result) - (SELECT count(*) FROM processed_message) FROM account')"

@@ -2,6 +2,7 @@
 # A hot standby replays retries, also on the direct access path, and rejects first calls with 25006. It detects table
 # changes made on the primary, and accepts first calls after promotion.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 . tests/harness/standby.sh
 READ_ONLY_TRANSACTION=25006
 new_database replicated
@@ -46,12 +47,7 @@ for access in auto spi; do
 done
 
 # One session stays open on the standby while the primary alters the table.
-coproc SESSION { on_standby; }
-in_session() { # STATEMENTS: prints their output.
-    local line
-    printf '%s\n' "$1;" '\echo END' >&"${SESSION[1]}"
-    while read -r line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
-}
+open_session -h "$STANDBY"
 check 'the open session uses direct access' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
 run -c 'ALTER TABLE request_result ADD COLUMN extra int DEFAULT 7'
 wait_for_standby
@@ -82,4 +78,4 @@ standby_ctl promote -w
 check 'after promotion, the session makes a first call' '{"balance": 803}' "$(in_session "SELECT debit_once(1, 'promoted', 100)")"
 check 'after promotion, the session replays a new key' t "$(in_session "SELECT replayed FROM debit_request(1, 'promoted', 100)")"
 check 'after promotion, the session replays an old key' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
-say '\q' >&"${SESSION[1]}"
+close_session

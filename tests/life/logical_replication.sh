@@ -3,6 +3,7 @@
 # Updating a published table without a replica identity fails, as it does in plain SQL. Replicated grants and contracts,
 # from the initial copy or later, apply to the next call of an existing session.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 . tests/harness/logical.sh
 # Both databases are on one server. The publisher is created last, so it is the default.
 for database in subscriber publisher; do
@@ -98,13 +99,10 @@ done
 run -d subscriber -c 'DELETE FROM idempotency_grant'
 
 # One session stays open on the subscriber. It continues after errors, which the checks compare.
-coproc SESSION { run -U app -d subscriber -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate; }
+open_session -U app -d subscriber -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate
 NO_PRIVILEGE='ERROR:  42501' KEY_TOO_LONG='ERROR:  22023'
-call_in_session() { # KEY: makes a call in the scope 's', and prints its state or error.
-    local line
-    printf '%s\n' "SELECT state FROM run_sql_once('s', 'test:v1', '$1', '1', 'SELECT 7');" '\echo END' >&"${SESSION[1]}"
-    while read -r -t 60 line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
-}
+# call_in_session KEY: makes a call in the scope 's', and prints its state or error.
+call_in_session() { in_session "SELECT state FROM run_sql_once('s', 'test:v1', '$1', '1', 'SELECT 7')"; }
 publish() { # STATEMENT
     sql -c "$1" >/dev/null
     wait_for_subscription settings
@@ -136,4 +134,4 @@ publish 'TRUNCATE operation_contract'
 check 'a long key is accepted after the contracts are truncated' completed "$(call_in_session 'second long key')"
 publish 'TRUNCATE idempotency_grant'
 check 'a call is rejected after the grants are truncated' "$NO_PRIVILEGE" "$(call_in_session k17)"
-say '\q' >&"${SESSION[1]}"
+close_session

@@ -2,6 +2,7 @@
 # On a hot standby or in a read-only transaction, a first call fails immediately with 25006, regardless of wait_timeout.
 # It must not wait for another transaction that holds the key. Retries of finished calls are replayed.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 . tests/harness/standby.sh
 READ_ONLY_ERROR=25006
 
@@ -16,18 +17,14 @@ SELECT state FROM run_sql_once('s', 'test:v1', 'old', '1', 'SELECT 7');
 SELECT accept_message('s', 'old');
 SQL
 
-# An open transaction holds the key 'held' in each record table. It then sets its name, to show that it is ready.
-coproc HOLDER { sql >/dev/null; }
-cat >&"${HOLDER[1]}" <<'SQL'
-BEGIN;
-SELECT debit_once(1, 'held', 100), consume_once('s', md5('held')::uuid, 1, 5);
-SELECT run_sql_once('s', 'test:v1', 'held', '1', 'SELECT 7');
-SELECT accept_message('s', 'held'), accept_position('s', 'held', 5);
-SET application_name = holder;
-SQL
+# An open transaction holds the key 'held' in each record table.
+PGAPPNAME=holder open_session
+in_session "BEGIN;
+    SELECT debit_once(1, 'held', 100), consume_once('s', md5('held')::uuid, 1, 5);
+    SELECT run_sql_once('s', 'test:v1', 'held', '1', 'SELECT 7');
+    SELECT accept_message('s', 'held'), accept_position('s', 'held', 5)"
 PRIMARY=$PGHOST
 holder_state() { run -h "$PRIMARY" -c "SELECT state FROM pg_stat_activity WHERE application_name = 'holder'"; }
-wait_for 'idle in transaction' holder_state
 held_lsn=$(run -c 'SELECT pg_current_wal_insert_lsn()')
 
 # A call of each entry point. KEY is a placeholder.
@@ -95,8 +92,8 @@ standby_ctl start
 wait_for t run -h "$STANDBY" -c "SELECT pg_is_in_recovery() AND pg_last_wal_replay_lsn() >= '$held_lsn'"
 PGHOST=$STANDBY test_every_call 'on a standby'
 
-printf '%s\n' 'COMMIT;' '\quit' >&"${HOLDER[1]}"
-wait
+in_session COMMIT
+close_session
 for table in request_result processed_message idempotency_record accepted_message; do
     check "$table has only the old record and the holder's" 2 "$(run -c "SELECT count(*) FROM $table")"
 done

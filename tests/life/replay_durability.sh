@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A call that reports a finished request waits until its record is flushed and replicated, on both access paths.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 . tests/harness/standby.sh
 . tests/harness/wal_writer.sh
 
@@ -76,13 +77,7 @@ sql -h "$STANDBY" -c 'SELECT pg_wal_replay_resume()' >/dev/null
 wait
 check 'with remote_apply, a replay waits until the record is applied' $'first\nreplay\nreplay' "$(cat "$WORK/waiter")"
 
-# in_session STATEMENTS: runs them in one long-lived session, and prints their results and errors.
-coproc SESSION { run -v ON_ERROR_STOP=0 -v VERBOSITY=verbose; }
-in_session() {
-    local line
-    printf '%s\n' "$1;" '\echo END' >&"${SESSION[1]}"
-    while read -r line <&"${SESSION[0]}" && [ "$line" != END ]; do say "$line"; done
-}
+open_session -v ON_ERROR_STOP=0 -v VERBOSITY=verbose
 # A replay makes the session cache which transactions are replicated. Two are still open at that time, although a later
 # one has committed: a prepared transaction, and the session's own.
 sql -c 'BEGIN; SAVEPOINT s' -c "$(accept prepared)" -c "PREPARE TRANSACTION 'open'" >/dev/null
@@ -98,7 +93,7 @@ check 'the session commits without an error' '' "$(in_session "SET LOCAL synchro
 check 'a record known to be replicated needs no standby' replay "$(in_session "$(accept old)")"
 check_match "a replay of the prepared transaction's record waits" "$TIMED_OUT" "$(in_session "$(accept prepared)")"
 check_match "a replay of the session's own record waits" "$TIMED_OUT" "$(in_session "$(accept own)")"
-say '\quit' >&"${SESSION[1]}"
+close_session
 
 DEBIT="SELECT debit_once(1, 'k', 100)"
 CALLS=(

@@ -2,6 +2,7 @@
 # With old_snapshot_threshold, VACUUM can remove an account's row version while a call that has read it is waiting, and
 # another row can reuse its TID. The call must still debit the correct account.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 [ "$MAJOR" -lt 17 ] || skip 'PostgreSQL 17 removed old_snapshot_threshold'
 
 sql -c "ALTER SYSTEM SET old_snapshot_threshold = '1min'"
@@ -14,9 +15,8 @@ check 'accounts 1 and 2 have the first two TIDs' "$FIRST_TIDS" \
 
 # Takes the lock that CREATE INDEX takes, which blocks writes but not lookups. The holder has no transaction ID, so it
 # does not keep VACUUM from removing old rows.
-coproc HOLDER { sql; }
-echo 'BEGIN; LOCK TABLE request_result IN SHARE MODE;' >&"${HOLDER[1]}"
-wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE mode = 'ShareLock' AND relation = 'request_result'::regclass AND granted"
+open_session
+in_session 'BEGIN; LOCK TABLE request_result IN SHARE MODE'
 
 # One call on each access path reads its account, and then waits for the lock.
 PGAPPNAME=caller run -c 'SET idempotency.table_access = auto' -c "SELECT debit_once(1, 'k', 10)" >"$WORK/auto" &
@@ -36,7 +36,8 @@ check 'two new accounts reuse the first two TIDs' "$FIRST_TIDS" \
     "$(run -c 'INSERT INTO account VALUES (98, 5000), (99, 5000) RETURNING ctid')"
 
 # The holder releases the lock, and the calls continue.
-printf '%s\n' 'COMMIT;' '\quit' >&"${HOLDER[1]}"
+in_session COMMIT
+close_session
 wait
 for access in auto spi; do
     check "$access: the call returns the balance of its own account" '{"balance": 990}' "$(cat "$WORK/$access")"

@@ -3,6 +3,7 @@
 # wait_timeout for a role or database, before and after the library is loaded. The tests cover both the restrictions
 # that PostgreSQL imposes and their workarounds.
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 
 # The role app owns the database. Its connection limit simulates a pool of four connections.
 sql -c 'CREATE ROLE app LOGIN CONNECTION LIMIT 4'
@@ -19,9 +20,8 @@ HELD_DEBIT="SELECT debit_once(1, 'held', 1)"
 OTHER_DEBIT="SELECT debit_once(2, 'other', 1)"
 
 # One connection holds a key. Three retries wait for it until they are terminated.
-coproc HOLDER { as_app >/dev/null; }
-echo "BEGIN; $HELD_DEBIT;" >&"${HOLDER[1]}"
-wait_for 1 app_sessions "state = 'idle in transaction' AND backend_xid IS NOT NULL"
+open_session -U app
+in_session "BEGIN; $HELD_DEBIT"
 for _ in 1 2 3; do fails as_app -c "$HELD_DEBIT" >/dev/null & done
 wait_for 3 app_sessions "wait_event = 'transactionid'"
 check_match 'waiting retries leave no connection for another key' 'too many connections for role' \
@@ -41,7 +41,8 @@ for n in 1 2 3; do
     check_match "retry $n times out with lock_not_available" '^ERROR:  55P03: .*idempotency_in_progress' "$(cat "$WORK/retry$n")"
 done
 check 'after the timeouts, a call with another key succeeds' '{"balance": 999}' "$(as_app -c "$OTHER_DEBIT")"
-printf '%s\n' 'COMMIT;' '\quit' >&"${HOLDER[1]}"
+in_session COMMIT
+close_session
 wait_for 0 app_sessions
 sql -c 'ALTER ROLE app CONNECTION LIMIT -1'
 check 'after the holder commits, a retry returns its response' '{"balance": 999}' "$(as_app -c "$HELD_DEBIT")"

@@ -97,3 +97,12 @@ def test_only_an_unexpected_error_ends_a_script(sh, code, passes):
     status, output = sh.attempt(f"{start}\n{code}\necho continued")
     assert (status == 0, "continued" in output) == (passes, passes)
     assert "cleaned" in output
+
+
+@pytest.mark.one_version
+def test_lost_session_ends_a_script(sh, database):
+    code = """. tests/harness/scenario.sh; . tests/harness/session.sh
+               open_session; in_session 'SELECT 6 * 7'
+               : "$(in_session "SELECT 1 / 0")"; echo continued"""
+    status, output = sh.attempt(code)
+    assert status != 0 and output.startswith("42\n") and "continued" not in output

@@ -10,6 +10,7 @@
 #   LATER              the pg_config of pg_upgrade's target: UPGRADE_TO, the run's newest version, or the copy
 #   RELEASED_LIBRARY   the path of the release's library, or the reason why it could not be built
 . tests/harness/scenario.sh
+. tests/harness/session.sh
 SCRIPTS=$("${INSTALLATION:?}" --sharedir)/extension
 LIBRARY=$("$INSTALLATION" --pkglibdir)/idempotency.so
 CURRENT_SCRIPTS=$("${TODAY:?}" --sharedir)/extension
@@ -78,8 +79,6 @@ update_and_sync() { sync_grants -d "$1" -1 -c "SET LOCAL lock_timeout = '30s'" -
 
 # ---- checks ----
 
-# Like diff, but a difference is not an error.
-differences() { diff "$@" || [ $? = 1 ]; }
 # check_replays DATABASE [ROLE]: run it only once per database, because it also settles pending records.
 check_replays() {
     # Some retries must be rejected, so their errors are compared too, without psql's file name and line number.
@@ -117,19 +116,15 @@ privileges() {
 
 # ---- a session that began before the update ----
 
-# Opens a session in the default database, and prepares its statements. It reads from descriptor 7, and prints each
-# value as column=value. It continues after an error, which check_session then finds in its output.
-open_session() {
-    mkfifo "$WORK/input"
-    "$PSQL" -X -q -A -t --expanded -F = -f "$WORK/input" >>"$WORK/output" 2>&1 &
-    exec 7>"$WORK/input"
-    cat >&7 <<'SQL'
-PREPARE debit AS SELECT debit_once(1, $1, 1) IS NOT NULL AS debited;
-PREPARE run AS SELECT state, replayed, response FROM run_sql_once('shop', 'live:v1', $1, '{}', 'SELECT 7');
-PREPARE find AS SELECT state AS found FROM find_request('shop', 'live:v1', $1);
-PREPARE attempt AS SELECT state AS attempt FROM find_attempt('shop', 'charge:v1', 'a-done');
-PREPARE keys AS SELECT count(*) AS keys FROM idempotency_keys WHERE request_key = $1;
-SQL
+# Opens a session in the default database, and prepares its statements. It prints each value as column=value, and
+# continues after an error, which check_session then finds in its output.
+prepare_session() {
+    open_session -v ON_ERROR_STOP=0 --expanded --field-separator =
+    in_session "PREPARE debit AS SELECT debit_once(1, \$1, 1) IS NOT NULL AS debited;
+        PREPARE run AS SELECT state, replayed, response FROM run_sql_once('shop', 'live:v1', \$1, '{}', 'SELECT 7');
+        PREPARE find AS SELECT state AS found FROM find_request('shop', 'live:v1', \$1);
+        PREPARE attempt AS SELECT state AS attempt FROM find_attempt('shop', 'charge:v1', 'a-done');
+        PREPARE keys AS SELECT count(*) AS keys FROM idempotency_keys WHERE request_key = \$1"
     ROUND=0
 }
 # check_session LABEL replayed=f|replayed=t: executes the session's statements with the key 'reused', and with a new key.
@@ -138,17 +133,8 @@ check_session() {
     local reused="debited=t state=completed $2 response=7 found=completed"
     local new='debited=t state=completed replayed=f response=7'
     ROUND=$((ROUND + 1))
-    cat >&7 <<SQL
-EXECUTE debit('reused');
-EXECUTE run('reused');
-EXECUTE find('reused');
-EXECUTE debit('new $ROUND');
-EXECUTE run('new $ROUND');
-EXECUTE attempt;
-EXECUTE keys('reused');
-\echo end
-SQL
-    wait_for end tail -n 1 "$WORK/output"
-    check "$1" "$reused $new attempt=completed keys=2 end" "$(paste -sd ' ' "$WORK/output")"
-    : >"$WORK/output"
+    in_session "EXECUTE debit('reused'); EXECUTE run('reused'); EXECUTE find('reused');
+        EXECUTE debit('new $ROUND'); EXECUTE run('new $ROUND');
+        EXECUTE attempt; EXECUTE keys('reused')" >"$WORK/output"
+    check "$1" "$reused $new attempt=completed keys=2" "$(paste -sd ' ' "$WORK/output")"
 }

@@ -39,7 +39,7 @@ wait_for_100_calls() {
     wait_for t sql -c "SELECT last_value > $before + 100 FROM calls"
 }
 
-open_session
+prepare_session
 check_session "prepared calls work with the release's library" replayed=f
 wait_for_100_calls
 

@@ -8,7 +8,7 @@ sql -c "ALTER SYSTEM SET shared_preload_libraries = 'idempotency'"
 restart_server fast
 database_with_records idle
 copy_database idle live
-open_session
+prepare_session
 check_session "prepared calls work with the release's library" replayed=f
 
 install_current

@@ -10,8 +10,6 @@ INSTALLER=sql/hosted/idempotency.sql
 
 # results PSQL_ARGUMENT...: like 'run', but prints all rows and messages on one line, without psql's file positions.
 results() { run -v VERBOSITY=terse "$@" | sed '/^$/d; s/^psql:[^ ]* //' | paste -sd ' ' -; }
-# fields PSQL_ARGUMENT...: like 'results', but prints each value as column=value.
-fields() { results --expanded -F = "$@"; }
 # until_error PSQL_ARGUMENT...: a statement must fail. Prints the results before it, and its SQLSTATE.
 until_error() { fails results "$@" -v VERBOSITY=sqlstate; }
 # sqlstates ROLE STATEMENT...: runs every statement in one session, and prints the distinct SQLSTATEs. A statement that
@@ -49,12 +47,10 @@ definer_calls() {
 
 # Omits the lines with a random key, so that dumps can be compared.
 dump() { "$CLUSTER_BIN/pg_dump" "$@" | grep -vE '^\\(un)?restrict '; }
-# diff_from FILE: prints how standard input differs from FILE. A difference is not an error.
-diff_from() { diff "$1" - || [ $? = 1 ]; }
 
-# hold NAME STATEMENTS: runs them in a prepared transaction, which keeps its locks until 'commit NAME'.
-hold() { run -c "BEGIN; $2; PREPARE TRANSACTION '$1'"; }
-commit() { run -c "COMMIT PREPARED '$1'"; }
+# prepare_transaction NAME STATEMENTS: runs them in a prepared transaction, which keeps its locks until 'commit_prepared NAME'.
+prepare_transaction() { run -c "BEGIN; $2; PREPARE TRANSACTION '$1'"; }
+commit_prepared() { run -c "COMMIT PREPARED '$1'"; }
 # await_lock [CONDITION]: waits until a session waits for a lock that meets the condition on pg_locks.
 await_lock() { wait_for t run -c "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND ${1:-true}"; }
 

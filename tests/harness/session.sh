@@ -1,0 +1,25 @@
+# shellcheck shell=bash
+# One psql session that stays open while a test runs other commands. Requires scenario.sh.
+
+# open_session [PSQL_ARGUMENT...]: an error ends the session, unless the arguments include -v ON_ERROR_STOP=0.
+# shellcheck disable=SC2120
+open_session() { coproc SESSION { run "$@" || true; }; }
+# in_session STATEMENTS: waits for them, and prints their results and messages. Fails if the session ends.
+# It works in "$(...)", but not in a pipeline, where bash closes the session's descriptors.
+in_session() {
+    local line
+    # If psql has exited, a builtin's SIGPIPE or an unset SESSION would end a subshell without failing the test.
+    {
+        cat <<<"$1; \\echo END" >&3
+        while read -r line; do
+            if [ "$line" = END ]; then return; fi
+            say "$line"
+        done
+    } <&"${SESSION[0]:-ended}" 3>&"${SESSION[1]:-ended}"
+    false 'the session has ended'
+}
+close_session() {
+    local pid=$SESSION_PID
+    say '\quit' >&"${SESSION[1]}"
+    wait "$pid"
+}
