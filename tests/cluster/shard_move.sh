@@ -36,6 +36,15 @@ during_move idempotency_record s setup -c 'SELECT purge_idempotency_batch(10)'
 check 'the purged record stays deleted' '' "$(key_state s old:v1 expired)"
 check_ledger 'after these moves'
 
+# Without reconciliation, the purge reads unfinished attempts before it scans their table.
+setup <<'SQL'
+SELECT configure_operation('note:v1', '{"retention": "1 day", "reconcile": false}');
+SELECT begin_attempt('s', 'note:v1', 'crashed', '1');
+UPDATE idempotency_record SET lease_until = now() - interval '1 year' WHERE operation = 'note:v1';
+SQL
+during_move idempotency_record s setup -c 'CALL purge_idempotency()'
+check 'the purged attempt stays deleted' '' "$(key_state s note:v1 crashed)"
+
 while_records_move "find_request('s', 'op:v1', 'r'), reserve_request('s', 'op:v1', 'r', '1'), complete_request('1')"
 check 'a reservation after a read is stored' completed "$(key_state s op:v1 r)"
 while_records_move "abandon_request('s', 'op:v1', 'a')"

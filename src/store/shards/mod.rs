@@ -46,7 +46,9 @@ impl<'a> Store<'a> {
                 )
         );
         let shard = match action {
-            Action::Purge(OnPurge::PurgeShards) => self.lock_for_purge(arguments).map(|()| None)?,
+            Action::Purge(OnPurge::PurgeShards | OnPurge::PurgeUnfinished) => {
+                self.lock_for_purge(arguments).map(|()| None)?
+            }
             Action::ForgetRequests => self.lock_for_erasure(arguments).map(|()| None)?,
             Action::Attempt(OnAttempts::ListStaleOnShards) => {
                 self.lock_shard(table, &[], is_read)?
