@@ -1,4 +1,4 @@
--- Retention of records, tombstones, and erasure on request. idempotency_fate() decides what a purge does with a record.
+-- Retention of records, tombstones, and erasure on request. idempotency_fate() has the rule for finished records.
 
 CREATE TABLE @extschema@.idempotency_late_transaction (
     transaction_id xid NOT NULL,
@@ -76,7 +76,7 @@ CREATE FUNCTION @extschema@.idempotency_before(retention interval, more interval
 LANGUAGE sql VOLATILE PARALLEL SAFE
 BEGIN ATOMIC
     -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. A
-    -- retention that is negative or exceeds the range of timestamptz counts as infinite.
+    -- retention that is not positive or exceeds the range of timestamptz counts as infinite.
     -- That range begins in 4713 BC, a little more than 2e11 seconds ago.
     SELECT CASE WHEN retention IS NULL OR more IS NULL THEN NULL
                 WHEN date_part('epoch', retention) <= 0 OR date_part('epoch', more) < 0

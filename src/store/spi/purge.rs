@@ -249,7 +249,7 @@ impl<'a> Store<'a> {
     }
 
     /// Purges one batch from a table that is not distributed, stopping before block `end`. Returns `None` if none of
-    /// the table's operations has a retention period.
+    /// the table's operations has a retention period, or if other transactions have locked all those contracts.
     fn purge_blocks(
         &self,
         claimed: &Claimed,

@@ -1,9 +1,9 @@
 -- Purges up to $3 due records whose ctid is at least $1 and less than $2.
 --
 -- A finished record is due when its retention has passed since its commit. idempotency_fate() turns it into a tombstone
--- if its contract has a tombstone retention or its key was abandoned, and otherwise deletes it. A tombstone is deleted
--- when the tombstone retention has passed too, and never if there is none. A "late" transaction committed long after
--- the times in its records, and is listed in idempotency_late_transaction.
+-- if its contract has a tombstone retention or its key was abandoned, and otherwise deletes it. Once the tombstone
+-- retention has passed too, the record or its tombstone is deleted. Without a tombstone retention, a tombstone stays.
+-- A "late" transaction committed long after the times in its records, and is listed in idempotency_late_transaction.
 --
 -- step() in purge.rs replaces the placeholders in braces. Never write a placeholder in a comment, because a name may
 -- contain a line break. Each OFFSET 0 keeps the planner from merging a subquery, and so fixes the order of evaluation.
