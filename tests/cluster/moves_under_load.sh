@@ -26,7 +26,7 @@ with_retries() {
             break
         fi
     done
-    die "$1: $(cat "$WORK/move")"
+    assertion_failed "$1" success "$(cat "$WORK/move")"
 }
 
 # The moves cycle through the tables, and through the two possible targets.

@@ -18,6 +18,7 @@ in_session() {
     } <&"${SESSION[0]:-ended}" 3>&"${SESSION[1]:-ended}"
     false 'the session has ended'
 }
+# Rolls back any open transaction. Only in_session detects errors.
 close_session() {
     local pid=$SESSION_PID
     say '\quit' >&"${SESSION[1]}"

@@ -117,14 +117,15 @@ privileges() {
 # ---- a session that began before the update ----
 
 # Opens a session in the default database, and prepares its statements. It prints each value as column=value, and
-# continues after an error, which check_session then finds in its output.
+# continues after an error, which a check then finds in its output.
 prepare_session() {
     open_session -v ON_ERROR_STOP=0 --expanded --field-separator =
     in_session "PREPARE debit AS SELECT debit_once(1, \$1, 1) IS NOT NULL AS debited;
         PREPARE run AS SELECT state, replayed, response FROM run_sql_once('shop', 'live:v1', \$1, '{}', 'SELECT 7');
         PREPARE find AS SELECT state AS found FROM find_request('shop', 'live:v1', \$1);
         PREPARE attempt AS SELECT state AS attempt FROM find_attempt('shop', 'charge:v1', 'a-done');
-        PREPARE keys AS SELECT count(*) AS keys FROM idempotency_keys WHERE request_key = \$1"
+        PREPARE keys AS SELECT count(*) AS keys FROM idempotency_keys WHERE request_key = \$1" >"$WORK/output"
+    check 'the statements are prepared without a message' '' "$(<"$WORK/output")"
     ROUND=0
 }
 # check_session LABEL replayed=f|replayed=t: executes the session's statements with the key 'reused', and with a new key.
