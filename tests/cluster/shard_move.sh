@@ -42,6 +42,7 @@ SELECT configure_operation('note:v1', '{"retention": "1 day", "reconcile": false
 SELECT begin_attempt('s', 'note:v1', 'crashed', '1');
 UPDATE idempotency_record SET lease_until = now() - interval '1 year' WHERE operation = 'note:v1';
 SQL
+check 'the crashed attempt has expired' expired "$(key_state s note:v1 crashed)"
 during_move idempotency_record s setup -c 'CALL purge_idempotency()'
 check 'the purged attempt stays deleted' '' "$(key_state s note:v1 crashed)"
 
