@@ -176,6 +176,19 @@ mod tests {
     }
 
     #[test]
+    fn ranges_narrow_after_the_eighth_failure_and_then_double() {
+        let mut search = FailureSearch::over(100);
+        for failed in 0..8 {
+            assert_eq!(search.next(), Some(failed..100));
+            while search.record_failure(None).is_none() {}
+        }
+        for range in [8..9, 9..11, 11..15, 15..23] {
+            assert_eq!(search.next(), Some(range));
+            search.record_success();
+        }
+    }
+
+    #[test]
     fn the_search_ends_despite_intermittent_failures() {
         let mut search = FailureSearch::over(10);
         assert_eq!(search.record_failure(Some(7)), None);
