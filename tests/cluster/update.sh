@@ -5,9 +5,9 @@ join_nodes "${WORKERS[@]}"
 
 # The test installs the original scripts of earlier releases, and restores the server's files at the end.
 SCRIPTS=$(run -c "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'")/extension
-cp "$SCRIPTS"/idempotency--0.?.0.sql "$WORK"
+cp "$SCRIPTS"/idempotency--*.sql "$WORK"
 restore_scripts() {
-    rm "$SCRIPTS"/idempotency--0.?.0.sql
+    rm "$SCRIPTS"/idempotency--*.sql
     cp "$WORK"/idempotency--*.sql "$SCRIPTS"
 }
 on_exit restore_scripts
@@ -48,7 +48,7 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0; do
     create_release
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),

@@ -7,7 +7,9 @@ from harness.fixtures import install
 from harness.selection import versions
 from harness.shell import ROOT, Shell, lock, names
 
-RELEASES = sorted(path.name for path in ROOT.glob("tests/upgrade/[0-9]*"))
+# In order of their versions, in which 0.10.0 follows 0.9.0.
+RELEASES = [path.name for path in ROOT.glob("tests/upgrade/[0-9]*")]
+RELEASES.sort(key=lambda release: [int(part) for part in release.split(".") if part.isdigit()])
 # A release without an install script has only a dump.
 INSTALLABLE = [release for release in RELEASES if names(f"upgrade/{release}", "idempotency--*.sql")]
 # cargo_pgrx comes last, because it compiles pgrx with other settings, which makes the next 'make' compile it again.

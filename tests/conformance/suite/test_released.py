@@ -20,7 +20,9 @@ REQUESTS = {
     "large_json": {"data": json.dumps({"rows": ROWS, "a": 1}).encode(), "media": "application/vnd.rows+json"},
 }
 PATH = "/probe/default/%C3%A9?b=2&a=x+y"
-FROZEN = sorted(HERE.parent.glob("upgrade/*/http_records.jsonl"))
+FROZEN = sorted(
+    HERE.parent.glob("upgrade/*/http_records.jsonl"), key=lambda path: list(map(int, path.parent.name.split(".")))
+)
 
 
 @functools.cache

@@ -44,8 +44,7 @@ pgspot() {
 }
 
 SCRIPTS=$("$PG_CONFIG" --sharedir)/extension
-shopt -s nullglob
-found=("$SCRIPTS"/idempotency--*.sql)
+mapfile -t found < <(compgen -G "$SCRIPTS/idempotency--*.sql" | sort --version-sort)
 [ ${#found[@]} -gt 0 ] || { echo "FAILED: no script of the extension in $SCRIPTS"; exit 1; }
 for script in "${found[@]}"; do
     if [[ ${script##*/idempotency--} = *--* ]]; then UPGRADE=$script; else INSTALL=$script; fi
