@@ -8,6 +8,7 @@ from pathlib import Path
 import errors
 import hosted
 import limits
+import markers
 import packages
 import reference
 import update
@@ -20,6 +21,7 @@ def derived_files(root: Path) -> Iterator[tuple[str, str]]:
     yield errors.generate(root)
     yield from reference.generate(root)
     yield hosted.generate(root)
+    markers.check(root)
     yield from packages.generate(root)
     yield update.generate(root)
 

@@ -6,7 +6,7 @@ without defining it is taken from the extension's SQL files, with its dependenci
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -125,10 +125,15 @@ def shared_statements(root: Path) -> Iterator[Statement]:
                 yield with_reader_check(statement)
 
 
+def replaced_subjects(own: Iterable[Statement]) -> set[str]:
+    """Return the names that the SQL edition defines itself. A trigger only adds to the extension's table."""
+    return {statement.subject for statement in own if not statement.identity.startswith("TRIGGER")}
+
+
 def select(root: Path) -> list[Statement]:
     """Return the statements to install, each after the objects that it names."""
     own = list(own_statements(root))
-    overridden = {s.subject for s in own if not s.identity.startswith("TRIGGER")}
+    overridden = replaced_subjects(own)
     by_subject: defaultdict[str, list[Statement]] = defaultdict(list)
     for statement in [*(s for s in shared_statements(root) if s.subject not in overridden), *own]:
         by_subject[statement.subject].append(statement)

@@ -41,10 +41,14 @@ def last_release(root: Path) -> str:
     return max(versions, key=lambda version: [int(part) for part in version.split(".")])
 
 
+def install_files(root: Path) -> list[str]:
+    """Return the paths that src/sql.rs lists, in that order."""
+    return re.findall(r'"\.\./(sql/.*\.sql)"', (root / "src/sql.rs").read_text(encoding="utf-8"))
+
+
 def install_script(root: Path) -> str:
-    """Return the extension's install script: the files that src/sql.rs lists, in that order."""
-    names = re.findall(r'"\.\./(sql/.*\.sql)"', (root / "src/sql.rs").read_text(encoding="utf-8"))
-    return "".join((root / name).read_text(encoding="utf-8") for name in names)
+    """Return the extension's install script."""
+    return "".join((root / name).read_text(encoding="utf-8") for name in install_files(root))
 
 
 def split(script: str) -> Iterator[str]:

@@ -140,3 +140,17 @@ edition_functions 1
 check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(fails generate)"
 edition_functions 1 2
 check 'an uncalled function can be removed' '' "$(generate 2>&1)"
+
+# The extension's view w is at first its own, then shared with the SQL edition, and then replaced there.
+add_view() { add "$1"$'\nCREATE VIEW @extschema@.w AS SELECT 1;'; }
+add_view '-- Both editions.'
+check_match 'a marker on an object of the extension alone is rejected' 'remove "-- Both editions." .* of w$' "$(rejection)"
+edition_functions '(TABLE @extschema@.w)' 2
+check 'a shared object with its marker is accepted' '' "$(generate 2>&1)"
+add_view ''
+check_match 'a shared object needs a marker' 'sql/part.sql: write "-- Both editions."' "$(rejection)"
+echo 'CREATE VIEW @extschema@.w AS SELECT 2;' >>sql/hosted/src/part.sql
+add_view '-- Both editions.'
+check_match 'a replaced object needs the other marker' 'write "-- The SQL edition has its own' "$(rejection)"
+add '-- Both editions.'
+check_match 'a marker without a definition is rejected' 'must be on the line above' "$(rejection)"
