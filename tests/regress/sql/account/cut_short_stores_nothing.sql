@@ -16,9 +16,9 @@ SAVEPOINT a;
 SELECT debit_once(1, 'k', 100);
 \echo :LAST_ERROR_SQLSTATE
 ROLLBACK TO a;
+RESET statement_timeout;
 SELECT * FROM t.store();
 COMMIT;
-RESET statement_timeout;
 SELECT * FROM t.store();
 DROP TRIGGER dawdle ON account;
 
