@@ -3,6 +3,7 @@
 #   PG_CONFIG=/path        the server to use. Building and installing default to the pg_config on the PATH
 #   PG=15|16|17|18|19|all  the temporary server's version; default: the newest up to 18 that needs no source build.
 #                          'all' is 15 to 18, because 19 needs an apt repository that has it, or PG_CONFIG
+#   REPLACE=1              let demo, shell, test, stress and bench replace the library that you installed in PG_CONFIG
 #   TIER="regress docs"    run only these test tiers
 #   ONLY=pattern           run only matching tests, or the named benchmarks (see tests/bench/run --list)
 #   ACCEPT=1               accept the test output as expected; review the diff afterwards

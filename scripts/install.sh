@@ -36,12 +36,14 @@ package)
 install)
     [ -n "${DESTDIR:-}" ] || check_writable "$PG_CONFIG"
     is_packaged "$PG_CONFIG" --release || build
+    rm -f "${DESTDIR:-}$(checksum_file "$PG_CONFIG")"
     install_files "$PACKAGED" "${DESTDIR:-}"
     say "installed. In a database: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency;"
     ;;
 uninstall)
     scripts=${DESTDIR:-}$("$PG_CONFIG" --sharedir)/extension
-    rm -f "${DESTDIR:-}$(installed_library "$PG_CONFIG")" "$scripts/idempotency.control" "$scripts"/idempotency--*.sql
+    rm -f "${DESTDIR:-}$(installed_library "$PG_CONFIG")" "${DESTDIR:-}$(checksum_file "$PG_CONFIG")" \
+        "$scripts/idempotency.control" "$scripts"/idempotency--*.sql
     ;;
 deb)
     build

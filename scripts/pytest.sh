@@ -6,6 +6,7 @@ for library in common setup; do
     # shellcheck source=/dev/null
     . "scripts/lib/$library.sh"
 done
+[ "$(uname -s)" = Linux ] || die "the tests need Linux; on this system, use 'make demo' or 'cargo pgrx test'"
 
 install_pytest() {
     cmp -s tests/requirements.txt "$TOOLS/pytest/requirements.txt" && return

@@ -20,6 +20,8 @@ def cargo_pgrx(sh):
 @pytest.mark.pgtest
 @pytest.mark.every_version
 def test_cargo_pgrx(sh, cargo_pgrx, own_installation):
+    # --runas starts the server through sudo.
+    sh.once("sudo", "if is_root && ! have sudo; then install_packages sudo; fi")
     # cargo pgrx test replaces the installed files, so it gets the copy. The bindings of the original remain valid.
     code = """pgrx_home "$MAJOR" "$PG_CONFIG"; ln -sf "$INSTALLATION" "$PGRX_HOME/pg_config"
               CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$CLIENT_BIN options=()

@@ -5,6 +5,7 @@
 . scripts/lib/setup.sh
 . scripts/lib/build.sh
 
+unset REPLACE
 mkdir "$WORK/tree"
 cp -r scripts "$WORK/tree"
 # Stubs for the source tree, the server and cargo. The stub cargo "builds" the library by copying src/lib.rs, and
@@ -57,8 +58,10 @@ check 'an unchanged library is not replaced' "$inode" "$(stat -c %i "$library")"
 
 echo foreign >"$library"
 rm "$script"
-check 'a build over a damaged installation succeeds' yes "$(succeeds build)"
-check 'a foreign library is replaced' first "$(cat "$library")"
+check_match 'a build over a foreign library fails' 'would replace .* REPLACE=1' "$(REPLACE=0 fails build)"
+check 'the foreign library is kept' foreign "$(cat "$library")"
+check 'a build with REPLACE=1 succeeds' yes "$(REPLACE=1 succeeds build)"
+check 'REPLACE=1 replaces a foreign library' first "$(cat "$library")"
 check 'a missing script is restored' yes "$(succeeds test -s "$script")"
 
 echo broken >"$ROOT/src/lib.rs"
@@ -83,6 +86,8 @@ for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control 
     check "a build is not reused after $file changes" no "$(is_reused)"
     build --release
 done
+"$ROOT/scripts/install.sh" install >/dev/null
+check_match "the library of 'make install' is kept, even if it equals the last build" 'would replace' "$(fails build)"
 echo 'PostgreSQL 18.7' >"$WORK/version"
 check 'a build is not reused for another server' no "$(is_reused)"
 
@@ -102,3 +107,4 @@ check 'installing on macOS creates a .dylib' idempotency.dylib "$(libraries_afte
 check 'uninstalling on macOS removes the library' '' "$(libraries_after uninstall)"
 echo 'PostgreSQL 15.18' >"$WORK/version"
 check 'PostgreSQL 15 on macOS gets a .so' idempotency.so "$(libraries_after install)"
+check_match 'the tests say that they need Linux' 'need Linux' "$(fails "$ROOT/scripts/pytest.sh")"

@@ -4,9 +4,10 @@
 . scripts/lib/server.sh
 
 # These stubs simulate a machine. MACHINE lists its programs (apt-get, conda), the versions that apt offers, 'root' if
-# the user is root, and 'installed' if the system's server is installed.
+# the user is root, 'installed' if the system's server is installed, and 'ubuntu' if its apt is not Debian's.
 have() { [[ " $MACHINE " = *" $1 "* ]]; }
 conda_program() { have conda; }
+is_debian() { have apt-get && ! have ubuntu; }
 is_root() { have root; }
 system_offers() { have "$1"; }
 system_server_is_complete() { have installed; }
@@ -19,6 +20,7 @@ choices_on() {
 
 check 'Debian 12 defaults to its package' '18=source 17=source 16= 15=system default=15' "$(choices_on 'root apt-get 15')"
 check 'Debian 13 defaults to its package' '18=source 17=system 16= 15=source default=17' "$(choices_on 'root apt-get 17')"
+check 'Ubuntu has only its package' '18= 17= 16=system 15= default=16' "$(choices_on 'root apt-get ubuntu 16')"
 check 'no version is available without apt or conda' '18= 17= 16= 15= default=18' "$(choices_on '')"
 
 all_conda='18=conda 17=conda 16=conda 15=conda default=18'
@@ -36,3 +38,13 @@ advice() { fails select_in_subshell "$@" | grep -oE 'PG_CONFIG|apt repository|mi
 select_in_subshell() (MACHINE=$2 OWN_PG_CONFIG='' select_server "$1")
 check 'the error for 19 does not suggest conda' 'PG_CONFIG,apt repository' "$(advice 19 'root apt-get conda')"
 check 'the error for 16 suggests conda' 'PG_CONFIG,apt repository,micromamba' "$(advice 16 'root apt-get')"
+
+setup_tools() { :; }
+cron_package() { :; }
+setup_output() (MACHINE=$1 && choose_servers && servers_setup 2>&1)
+check_match 'a user who cannot install a server is told about conda' 'without root.*conda' "$(setup_output 'apt-get 15')"
+check 'a user who has a server is not told about conda' '' "$(setup_output 'apt-get 15 installed')"
+
+servers=$(MACHINE='' ROOT="$WORK/my tree" TARGET="$WORK/my tree/target" servers_dir)
+rmdir "$servers"
+check_match "the servers' directory has no space, even if the checkout's has" '^[^ ]+$' "$servers"
