@@ -82,7 +82,7 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
 /// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
-/// the response is stored on a new one; `record` runs at most once.
+/// the response is stored on a new one; `record` runs at most once. A `COMMIT` in `record` fails, and rolls it back.
 ///
 /// # Errors
 ///
@@ -213,13 +213,17 @@ async fn finish<T: DeserializeOwned>(
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
-    let begin = || async { Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await };
+    let begin = || async {
+        let mut transaction = Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await?;
+        transaction.protect_record().await.map(|()| transaction)
+    };
     let mut transaction = reconnecting(&owner.pool, begin).await?;
     let result = async {
         if !encoded.refused {
             let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
             record(transaction.connection(), &response).await.map_err(failed)?;
         }
+        transaction.allow_commit().await?;
         transaction.verify_and_lower_fence().await?;
         let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)

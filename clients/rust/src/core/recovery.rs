@@ -116,7 +116,7 @@ pub(crate) async fn commit_verdict(
             return Err(NoVerdict::Raced);
         }
         if let Some(record) = record {
-            transaction.forbid_commit().await?;
+            transaction.protect_record().await?;
             guarded("record", async { record(transaction.connection()).await }).await?;
             transaction.allow_commit().await.map_err(failed)?;
         }

@@ -1,4 +1,4 @@
-//! The transaction in which application code runs, for `once`, `consume` and `Tx`.
+//! The transaction in which application code runs, for `once`, `consume`, `record` and `Tx`.
 //!
 //! That code gets a plain connection, so it can end the transaction: with `COMMIT` or `ROLLBACK`, or through sqlx,
 //! which rolls back one level too many if a savepoint fails or is canceled. Its later statements would then commit
@@ -176,6 +176,15 @@ impl<'a> Transaction<'a> {
         );
         self.intact()?.execute(AssertSqlSafe(declare)).await?;
         Ok(())
+    }
+
+    /// Prepares for a `record` callback with the defenses that `consume` has. Call `allow_commit` after it.
+    pub async fn protect_record(&mut self) -> Result<(), Error> {
+        let fence = sqlx::query("SELECT WHERE pg_catalog.current_setting('pg_idempotency.fence', true) = $1");
+        if fence.bind(&self.id).fetch_optional(self.intact()?).await?.is_none() {
+            self.close_if_aborted().await?;
+        }
+        self.forbid_commit().await
     }
 
     /// Reverses `forbid_commit`. Fails if application code has aborted or ended the transaction.

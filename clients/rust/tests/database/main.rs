@@ -19,6 +19,7 @@ mod layer;
 mod nesting;
 mod once;
 mod options;
+mod record;
 mod recovery;
 mod replay;
 mod secrets;

@@ -1,0 +1,64 @@
+//! A `record` that ends its transaction fails with nothing written, in `attempt` as in the recovery.
+
+use std::time::Duration;
+
+use axum::BoxError;
+use pg_idempotency::attempt;
+use pg_idempotency::axum::{Recovered, RecoveryOptions, Verdict, recover_attempts};
+use sqlx::{Connection, Executor, PgConnection};
+
+use crate::support::{Database, insert, key};
+
+/// Writes before and after the step, and ignores every error.
+async fn record(tx: &mut PgConnection, step: &'static str) -> Result<(), BoxError> {
+    let _ = insert(tx, "before").await;
+    if step == "failed savepoint" {
+        let _ = tx.execute("SELECT 1 / 0").await;
+        for _ in 0..4 {
+            drop(tx.begin().await);
+        }
+    } else {
+        let _ = tx.execute(step).await;
+    }
+    let _ = insert(tx, "after").await;
+    Ok(())
+}
+
+async fn recover(database: &Database, step: &'static str) {
+    let decide = async |_| Ok(Verdict::Recovered(Recovered::value(1)?.record(move |tx| Box::pin(record(tx, step)))));
+    let timeout = Duration::from_millis(1);
+    tokio::time::sleep(timeout).await;
+    let options = RecoveryOptions::default().attempt_timeout(timeout);
+    recover_attempts(&database.pool, "order:v1", decide, Duration::ZERO, options).await.unwrap();
+}
+
+async fn check(database: &Database, step: &'static str) {
+    let state = async |key| (database.settled("order:v1", key).await, database.take_orders().await.len());
+    let pay = async |name, step| {
+        attempt(&database.pool, key(name), &(), async |_| Ok(1), async |tx, _| record(tx, step).await).await
+    };
+    assert_eq!(pay("k", step).await.unwrap_err().response(), Some(1));
+    assert_eq!(state("k").await, ("unknown".into(), 0), "{step} in attempt");
+    recover(database, step).await;
+    assert_eq!(state("k").await, ("unknown".into(), 0), "{step} in the recovery");
+
+    let harmless = "SAVEPOINT s; RELEASE s";
+    recover(database, harmless).await;
+    assert_eq!(state("k").await, ("completed".into(), 2));
+    pay("other", harmless).await.unwrap();
+    assert_eq!(state("other").await, ("completed".into(), 2));
+}
+
+#[tokio::test]
+async fn record_commits_with_its_attempt_or_not_at_all() {
+    for step in ["COMMIT", "ROLLBACK", "failed savepoint"] {
+        check(&Database::new(1).await, step).await;
+    }
+}
+
+#[tokio::test]
+async fn failed_savepoint_writes_nothing_behind_a_pooler() {
+    let database = Database::new(1).await;
+    database.pool.set_connect_options((*database.pool.connect_options()).clone().extra_float_digits(None));
+    check(&database, "failed savepoint").await;
+}
