@@ -7,3 +7,4 @@ pub mod consume_batch;
 mod decide;
 mod failure;
 pub mod position;
+mod reserve;
