@@ -1,11 +1,13 @@
 /* Exhausts a backend's memory under a real limit, for test_no_memory.py. */
 #include "postgres.h"
 
+#include <malloc.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include "access/xact.h"
 #include "fmgr.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 
 PG_MODULE_MAGIC;
@@ -63,6 +65,49 @@ Datum
 fill_at_commit(PG_FUNCTION_ARGS)
 {
 	RegisterXactCallback(fill_before_commit, PG_GETARG_POINTER(0));
+	PG_RETURN_VOID();
+}
+
+/* Uses up the C library's heap, except for `spare` bytes. There is still room to map a library. */
+static void
+fill_heap(int spare)
+{
+	void	   *volatile kept = malloc(spare + 2000);
+	void	   *volatile block;
+	struct rlimit limit = {0, RLIM_INFINITY};
+	char		line[200];
+	FILE	   *status = fopen("/proc/self/status", "r");
+
+	while (status && fgets(line, sizeof(line), status))
+		sscanf(line, "VmData: %lu", &limit.rlim_cur);
+	/* Leave 8 MB, and make the heap grow in larger steps than that. */
+	limit.rlim_cur = (limit.rlim_cur + 8192) * 1024;
+	mallopt(M_TOP_PAD, 64 << 20);
+	if (!status || fclose(status) || setrlimit(RLIMIT_DATA, &limit))
+		elog(ERROR, "could not limit the heap");
+	for (int size = 1032; size > 0; size -= 16)
+		while ((block = malloc(size)));
+	/* A small block would go to a cache that serves only its own size, so split a larger one. */
+	free(kept);
+	kept = malloc(2000);
+}
+
+PG_FUNCTION_INFO_V1(load_with_full_heap);
+Datum
+load_with_full_heap(PG_FUNCTION_ARGS)
+{
+	fill_heap(PG_GETARG_INT32(0));
+	load_file("idempotency", false);
+	PG_RETURN_VOID();
+}
+
+PG_FUNCTION_INFO_V1(invalidate_with_full_heap);
+Datum
+invalidate_with_full_heap(PG_FUNCTION_ARGS)
+{
+	CacheInvalidateRelcacheByRelid(PG_GETARG_OID(0));
+	fill_heap(0);
+	CommandEndInvalidationMessages();
 	PG_RETURN_VOID();
 }
 

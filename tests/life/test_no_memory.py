@@ -29,6 +29,7 @@ SET_UP = """
         EXECUTE rpad('SELECT repeat(''x'', 9000000 * fill($1)) --', 20000) USING spare::int;
     END $$;
     CREATE FUNCTION fail_with_long_context(spare jsonb) RETURNS jsonb LANGUAGE sql RETURN run_long_statement(spare)"""
+FUNCTIONS = "fill_at_commit(int)", "load_with_full_heap(int)", "invalidate_with_full_heap(regclass)"
 RESERVE = "SELECT FROM reserve_request('s', 'a:v1', 'k', '1')"
 ACCEPT = "SELECT FROM accept_message('s', gen_random_uuid()::text)"
 # This error frees the spare block.
@@ -41,7 +42,7 @@ def outcomes(sh, server_with_module):
 
     It returns the different outputs of the sessions. Each has the rows, and the severities and SQLSTATEs of the errors.
     """
-    server_with_module("no_memory", "fill(int) RETURNS int", "fill_at_commit(int) RETURNS void")
+    server_with_module("no_memory", "fill(int) RETURNS int", *(f"{name} RETURNS void" for name in FUNCTIONS))
     sh.run('sql -c "$1"', SET_UP)
 
     def session(statements, spare):
@@ -63,6 +64,19 @@ def test_own_error_without_memory(outcomes):
 
 def test_first_call_without_memory(outcomes):
     assert outcomes("SELECT debit_once(fill({spare}), 'k', 1)") == {"ERROR: 53200"}
+
+
+def test_library_load_without_memory(outcomes):
+    """glibc allocates a library's thread-locals at their first use, and exits if it cannot."""
+    seen = outcomes("SELECT 'loaded' FROM load_with_full_heap({spare})", spares=range(0, 20000, 400))
+    assert "FATAL: 53200" in seen
+    assert all(re.fullmatch(r"loaded|(ERROR|FATAL): \w{5}", outcome) for outcome in seen), seen
+
+
+def test_first_invalidation_without_memory(outcomes):
+    """glibc allocates to register a thread-local's destructor, and aborts if it cannot."""
+    statements = "LOAD 'idempotency'", "SELECT 'done', invalidate_with_full_heap('account')"
+    assert outcomes(*statements, spares=[0]) <= {"done|", "ERROR: 53200"}
 
 
 @pytest.mark.parametrize("end", ["COMMIT", "PREPARE TRANSACTION 'p'"], ids=["late", "prepared"])
