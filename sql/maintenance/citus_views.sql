@@ -6,6 +6,7 @@
 CREATE FUNCTION @extschema@.idempotency_read_distributed(source text) RETURNS SETOF record
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 SET DateStyle = ISO
+SET TimeZone = 'UTC'
 AS 'MODULE_PATHNAME', 'idempotency_read_distributed_0_3';
 COMMENT ON FUNCTION @extschema@.idempotency_read_distributed(text) IS
     'Internal: runs idempotency_distributed_queries() as the table owner, with the scopes that the current user was '

@@ -127,7 +127,7 @@ impl<'a> Store<'a> {
         };
         let plan = |connection: &_| plans::of(connection, &self.installation, action, run_as);
         let execute = || {
-            Ok(citus::with_iso_dates(|| {
+            Ok(citus::with_portable_times(|| {
                 spi::execute(self.memory, plan, &run)
             })?)
         };

@@ -101,3 +101,11 @@ for lease in '1 day' '15 days'; do
         -c "SELECT lease_until - '$lease'::interval BETWEEN now() AND clock_timestamp()
             FROM find_attempt('shop', 'charge:v1', 'dmy')" | tail -n 1)"
 done
+
+# A worker would read the offset +159 as 01:59, and reject +20.
+for zone in FAR-159 FAR-20; do
+    check "the time zone $zone does not change a lease" t "$(PGTZ=$zone run -c BEGIN \
+        -c "SELECT begin_attempt('shop', 'charge:v1', 'far', '1', '1 day')" \
+        -c "SELECT lease_until - '1 day'::interval BETWEEN now() AND clock_timestamp()
+            FROM find_attempt('shop', 'charge:v1', 'far')" | tail -n 1)"
+done

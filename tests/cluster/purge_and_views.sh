@@ -5,7 +5,7 @@ create_cluster
 distribute_tables
 run -c 'CREATE ROLE operator LOGIN' -c 'CREATE ROLE reader LOGIN'
 # Uses a DateStyle and time zone whose timestamps the workers would misread if they were sent as text.
-as_operator() { PGDATESTYLE='SQL, DMY' PGTZ=Asia/Kolkata PGUSER=operator run "$@"; }
+as_operator() { PGDATESTYLE='SQL, DMY' PGTZ=FAR-20 PGUSER=operator run "$@"; }
 states() { as_operator -c 'SELECT state FROM idempotency_keys' | tally; }
 # Prints the number of purged records.
 purge_batch() { as_operator -c 'SELECT purge_idempotency_batch(10)'; }

@@ -29,10 +29,11 @@ LANGUAGE sql STABLE
 RETURN ('0' || @extschema@.idempotency_local('reservations'))::int4;
 
 -- Formats an entry for the settings above: one line with a JSON array of the key's identity and the start time.
+-- The time is in UTC, because the server cannot read every offset that it prints.
 CREATE FUNCTION @extschema@.idempotency_entry(scope text, operation text, request_key text, started_at timestamptz)
 RETURNS text
 LANGUAGE sql STABLE
-RETURN pg_catalog.concat(E'\n', json_build_array(ARRAY[scope, operation, request_key], started_at));
+RETURN pg_catalog.concat(E'\n', json_build_array(ARRAY[scope, operation, request_key], started_at AT TIME ZONE 'UTC'));
 
 CREATE FUNCTION @extschema@.idempotency_has_entry(entries text, scope text, operation text, request_key text)
 RETURNS bool
@@ -81,7 +82,7 @@ BEGIN
                        FROM idempotency_record AS i
                       WHERE i.lease_until = 'infinity' AND i.attempt IS NULL
                         AND idempotency_is_own(i.xmin, i.created_at)
-                        AND (first IS NULL OR i.created_at > (first ->> 1)::timestamptz)
+                        AND (first IS NULL OR i.created_at AT TIME ZONE 'UTC' > (first ->> 1)::timestamp)
                       ORDER BY i.created_at DESC LIMIT 1), first);
 END $$;
 
@@ -91,7 +92,7 @@ DECLARE
     entry pg_catalog.json := NULLIF(split_part(idempotency_local('effects'), E'\n', -1), '');
     reservation pg_catalog.json := idempotency_latest_reservation();
 BEGIN
-    IF entry IS NULL OR (reservation ->> 1)::timestamptz > (entry ->> 1)::timestamptz THEN
+    IF entry IS NULL OR (reservation ->> 1)::timestamp > (entry ->> 1)::timestamp THEN
         entry := reservation;
     END IF;
     entry := COALESCE(entry -> 0, NULLIF(idempotency_local('attempt'), '')::json);

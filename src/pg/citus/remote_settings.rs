@@ -86,13 +86,39 @@ fn set_remotely(name: &str, value: &str) {
     });
 }
 
-/// Runs `f` with ISO date output. Citus sends timestamps as text in the session's `DateStyle`, and another node could
-/// read them with day and month swapped.
-pub fn with_iso_dates<T>(f: impl FnOnce() -> T) -> T {
+/// Runs `f` with an output of timestamps that other nodes read correctly. Citus sends timestamps as text, in the
+/// session's `DateStyle` and `TimeZone`. An ordinary time zone is kept, because triggers may depend on it.
+pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
+    let iso = (c"DateStyle", c"ISO");
     // SAFETY: reads a backend-local variable.
-    if unsafe { pg_sys::DateStyle } as u32 != pg_sys::USE_ISO_DATES && is_installed() {
-        setting::with_set_clause(&[(c"DateStyle", c"ISO")], f)
+    let is_iso = unsafe { pg_sys::DateStyle } as u32 == pg_sys::USE_ISO_DATES;
+    if has_unreadable_offset() && is_installed() {
+        setting::with_set_clause(&[iso, (c"TimeZone", c"UTC")], f)
+    } else if !is_iso && is_installed() {
+        setting::with_set_clause(&[iso], f)
     } else {
         f()
     }
+}
+
+/// Whether the session's time zone is 16 hours or more from UTC, in summer or in winter. The server prints such an
+/// offset, but rejects or misreads it as input.
+fn has_unreadable_offset() -> bool {
+    // Only a POSIX specification can have such an offset, and its rules are the same in every year.
+    const ANY_TIME: pg_sys::pg_time_t = 1_800_000_000;
+    let (mut before, mut after) = (0, 0);
+    // SAFETY: the session always has a time zone, and the other pointers are valid during the call.
+    unsafe {
+        let zone = pg_sys::session_timezone;
+        pg_sys::pg_next_dst_boundary(
+            &ANY_TIME,
+            &mut before,
+            &mut 0,
+            &mut 0,
+            &mut after,
+            &mut 0,
+            zone,
+        );
+    }
+    before.abs().max(after.abs()) >= 16 * 3600
 }
