@@ -62,7 +62,7 @@ impl<'a> HeapAccess<'a> {
         } else {
             write::insert(&open, &row, is_free)
         };
-        Direct::Done(inserted.tid.map(|_| created_at))
+        Direct::Done(inserted.won.then_some(created_at))
     }
 
     /// Updates the row version that [`HeapAccess::find_attempt`] has read, which had this `xmin`. Returns false if that

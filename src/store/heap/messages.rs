@@ -77,11 +77,10 @@ impl<'a> HeapAccess<'a> {
                 while are_free.next_if(|free| *free < id).is_some() {}
                 write::insert(&open, &row, are_free.next_if_eq(&id).is_some())
             };
-            let is_inserted = inserted.tid.is_some();
-            results.push(is_inserted);
+            results.push(inserted.won);
             // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches
             // could deadlock.
-            if !is_inserted && new.deadline.is_finite() {
+            if !inserted.won && new.deadline.is_finite() {
                 break;
             }
         }

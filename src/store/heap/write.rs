@@ -14,8 +14,8 @@ pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
 /// The outcome of an insert.
 pub struct Inserted {
-    /// The TID of the new row; `None` if its key is taken.
-    pub tid: Option<ItemPointerData>,
+    /// Whether the row was inserted; false if its key is taken.
+    pub won: bool,
     /// False if the insert certainly did not wait. True if it ran the conflict check, which can wait for another
     /// transaction.
     pub waited: bool,
@@ -31,13 +31,11 @@ pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool
         if !is_free {
             waited = true;
             if !contention::is_key_free(open, columns) {
-                let tid = None;
-                return Inserted { tid, waited };
+                return Inserted { won: false, waited };
             }
         }
-        let tid = speculate(open, columns);
-        if tid.is_some() {
-            return Inserted { tid, waited };
+        if speculate(open, columns) {
+            return Inserted { won: true, waited };
         }
         is_free = false;
     }
@@ -47,24 +45,28 @@ pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool
 pub fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
     pg_sys::check_for_interrupts!();
     Inserted {
-        tid: speculate(open, columns),
+        won: speculate(open, columns),
         waited: false,
     }
 }
 
-/// Inserts a row speculatively, and returns its TID unless its key conflicts.
+/// Inserts a row speculatively, and returns false if its key conflicts.
 ///
 /// As in INSERT ... ON CONFLICT DO NOTHING: insert the row under a token that other transactions can wait for, add it
 /// to the primary key index, and then confirm or abort the insertion.
-fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<ItemPointerData> {
+fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
     // SAFETY: the table is locked for writing, the index is locked before its entry is inserted, and the slot has the
     // table's descriptor. The guarded closure owns nothing that needs dropping.
     unsafe {
         let access = (*table).rd_tableam;
-        let insert = (*access).tuple_insert_speculative?;
-        let complete = (*access).tuple_complete_speculative?;
+        let (Some(insert), Some(complete)) = (
+            (*access).tuple_insert_speculative,
+            (*access).tuple_complete_speculative,
+        ) else {
+            return false;
+        };
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
             let slot = row(table, core::ptr::null_mut(), columns);
@@ -85,11 +87,10 @@ fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Option<Item
             if won {
                 insert_lease_entry(open, slot);
             }
-            let tid = (*slot).tts_tid;
             unguarded::ExecDropSingleTupleTableSlot(slot);
             // Advance the command counter, so that the next lookup sees the new row.
             unguarded::CommandCounterIncrement();
-            won.then_some(tid)
+            won
         })
     }
 }
