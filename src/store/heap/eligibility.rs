@@ -235,7 +235,7 @@ fn require_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]
 fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
     require_parts(table, layout.account_key, &layout::parts_of_record(layout))?;
     let lease_index = layout.lease_index.as_ref().map(|index| {
-        let columns = index.columns.map(|name| number(table, name));
+        let columns = index.columns.map(|name| table.number(name));
         let found = btree_index(oid, index.name).map(|oid| (oid, columns));
         found.ok_or_else(|| format!("index \"{}\" was changed", index.name))
     });
@@ -244,7 +244,7 @@ fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<Colum
         request: numbers(table, layout.request),
         result: numbers(table, layout.result),
         read: typed(table, layout.read()),
-        created_at: number(table, layout.created_at.name),
+        created_at: table.number(layout.created_at.name),
         read_attempt: typed(table, layout.read_attempt()),
         attempt: numbers(table, layout.attempt.iter().chain(layout.others)),
         lease_index: lease_index.transpose()?,
@@ -293,12 +293,8 @@ fn btree_index(table: Oid, name: &str) -> Option<Oid> {
     }
 }
 
-fn number(table: &CatalogTable, name: &str) -> i16 {
-    CString::new(name).map_or(0, |name| table.number(&name))
-}
-
 fn numbers<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c Column>) -> Vec<i16> {
-    let number = |column: &Column| number(table, column.name);
+    let number = |column: &Column| table.number(column.name);
     columns.into_iter().map(number).collect()
 }
 
@@ -306,6 +302,6 @@ fn typed<'c>(
     table: &CatalogTable,
     columns: impl IntoIterator<Item = &'c Column>,
 ) -> Vec<(i16, ColumnType)> {
-    let typed = |column: &Column| (number(table, column.name), column.kind);
+    let typed = |column: &Column| (table.number(column.name), column.kind);
     columns.into_iter().map(typed).collect()
 }
