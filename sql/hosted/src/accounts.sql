@@ -157,7 +157,7 @@ BEGIN
                            WHEN 1 THEN ARRAY['/message'] END);
             END IF;
             RETURN NULL;
-        ELSIF NOT (idempotency_is_scope(subscriber) AND idempotency_is_small(message, NULL)) THEN
+        ELSIF NOT (idempotency_is_scope(subscriber) AND idempotency_admit_body(message, NULL)) THEN
             PERFORM idempotency_check_scope('subscriber', subscriber),
                     idempotency_check_body('message', message, NULL, 'Pass a smaller value.');
         END IF;

@@ -131,8 +131,7 @@ BEGIN
     END IF;
 END $$;
 
--- Whether a first call is valid without running idempotency_check_first_call(). Only a first call is checked against
--- the contract; a retry is replayed even if the contract has changed since.
+-- Only 0.9.0 calls this function. It remains for one release, for the calls that wait behind the update.
 CREATE FUNCTION @extschema@.idempotency_is_plain_call(
     request_key text, request jsonb, max_key_bytes int4, max_request_bytes int4
 ) RETURNS bool
@@ -140,6 +139,21 @@ LANGUAGE sql STABLE
 RETURN octet_length(request_key) <= COALESCE(max_key_bytes, @default_key_bytes@)
    AND @extschema@.idempotency_is_small(request, max_request_bytes)
    AND current_setting('idempotency.unknown_operations', true) IS NULL;
+
+-- Whether the session allows an operation that has no contract.
+CREATE FUNCTION @extschema@.idempotency_allows_unknown_operations() RETURNS bool
+LANGUAGE sql STABLE
+RETURN lower(current_setting('idempotency.unknown_operations', true)) IS DISTINCT FROM 'refuse';
+
+-- Whether a first call is valid without running idempotency_check_first_call(). May select lz4, through
+-- idempotency_admit_body().
+CREATE FUNCTION @extschema@.idempotency_admit_first_call(
+    request_key text, request jsonb, has_contract bool, max_key_bytes int4, max_request_bytes int4
+) RETURNS bool
+LANGUAGE sql
+RETURN (has_contract OR @extschema@.idempotency_allows_unknown_operations())
+   AND octet_length(request_key) <= COALESCE(max_key_bytes, @default_key_bytes@)
+   AND @extschema@.idempotency_admit_body(request, max_request_bytes);
 
 -- Applies the checks that only a new key must pass. A retry skips them, because the contract may have become stricter
 -- since the first call. Also selects lz4, through idempotency_check_body().
@@ -149,7 +163,7 @@ CREATE FUNCTION @extschema@.idempotency_check_first_call(
 LANGUAGE plpgsql AS $$
 BEGIN
     IF contract.operation IS NULL AND NOT idempotency_is_built_in(operation)
-       AND lower(current_setting('idempotency.unknown_operations', true)) = 'refuse' THEN
+       AND NOT idempotency_allows_unknown_operations() THEN
         PERFORM idempotency_error('undefined_operation', operation);
     ELSIF request_key IS NOT NULL THEN
         PERFORM idempotency_check_key(request_key, contract);

@@ -110,8 +110,8 @@ BEGIN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         IF NOT FOUND THEN
-            IF NOT idempotency_is_plain_call(request_key, request, contract.max_key_bytes, contract.max_request_bytes)
-            THEN
+            IF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
+                                                contract.max_key_bytes, contract.max_request_bytes) THEN
                 PERFORM idempotency_check_first_call(operation, request_key, request, contract);
             END IF;
             -- Get the provider key before the insert, because waiting for the secret while holding a key could

@@ -67,8 +67,8 @@ DECLARE
     contract @extschema@.operation_contract := idempotency_owner_contract(scope, operation, request_key, token);
     r @extschema@.idempotency_record;
 BEGIN
-    IF NOT (idempotency_is_name(recovery_point) AND idempotency_is_small(recovery_data, contract.max_request_bytes)
-            AND idempotency_is_lease(lease)) THEN
+    IF NOT (idempotency_is_name(recovery_point) AND idempotency_is_lease(lease)
+            AND idempotency_admit_body(recovery_data, contract.max_request_bytes)) THEN
         PERFORM idempotency_check_name('recovery_point', recovery_point),
                 idempotency_check_body('recovery_data', recovery_data, contract.max_request_bytes),
                 idempotency_check_lease(lease);
@@ -108,7 +108,7 @@ BEGIN
     ELSIF idempotency_local('acquired') <> '' THEN
         PERFORM idempotency_require_durable(r);
     END IF;
-    IF NOT idempotency_is_small(response, contract.max_response_bytes) THEN
+    IF NOT idempotency_admit_body(response, contract.max_response_bytes) THEN
         PERFORM idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
     IF http_status = ANY (contract.transient_statuses) THEN

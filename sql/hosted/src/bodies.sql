@@ -86,6 +86,21 @@ EXCEPTION WHEN invalid_parameter_value THEN
     RETURN NULL;
 END $$;
 
+-- The part of idempotency_admit_body() that is not inlined, so that a small value does not pay for initializing it.
+CREATE FUNCTION @extschema@.idempotency_admit_large_body(body jsonb, max_bytes int4) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+    unused text := idempotency_use_lz4();
+BEGIN
+    RETURN idempotency_body_problem(body, max_bytes) IS NULL;
+END $$;
+
+-- Whether a value can be stored. Unless the value is small, also selects lz4 for the caller's following write. The
+-- check reads the whole value, so put it last in a condition.
+CREATE FUNCTION @extschema@.idempotency_admit_body(body jsonb, max_bytes int4) RETURNS bool
+LANGUAGE sql
+RETURN @extschema@.idempotency_is_small(body, max_bytes) OR @extschema@.idempotency_admit_large_body(body, max_bytes);
+
 -- Raises an error if a value cannot be stored. It also always calls idempotency_use_lz4(), so that the caller's
 -- following write compresses the value with lz4.
 CREATE FUNCTION @extschema@.idempotency_check_body(

@@ -78,7 +78,7 @@ BEGIN
         http_status := (response -> '$http_status')::int4;
         response := response - '$http_status';
     END IF;
-    IF NOT (idempotency_is_status(http_status) AND idempotency_is_small(response, contract.max_response_bytes)) THEN
+    IF NOT (idempotency_is_status(http_status) AND idempotency_admit_body(response, contract.max_response_bytes)) THEN
         PERFORM idempotency_check_status(http_status),
                 idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;

@@ -7,7 +7,7 @@
 -- Here and on the other hot paths, "unused := f()" replaces "PERFORM f()". PL/pgSQL evaluates a simple assignment
 -- directly, whereas PERFORM starts and ends the executor for each call.
 
--- The common case is a transaction's first reservation, for a new key and a small request.
+-- The common case is a transaction's first reservation, for a new key.
 CREATE FUNCTION @extschema@.reserve_request(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
@@ -28,8 +28,9 @@ BEGIN
         SELECT c.wait_timeout, c.max_key_bytes, c.max_request_bytes INTO configured, max_key_bytes, max_bytes
           FROM operation_contract AS c WHERE c.operation = operation;
         IF idempotency_local('reservations') = '' AND idempotency_is_scope(scope) AND request_key <> ''
-           AND idempotency_is_operation(operation) AND NOT idempotency_is_built_in(operation)
-           AND request IS NOT NULL AND idempotency_is_plain_call(request_key, request, max_key_bytes, max_bytes) THEN
+           AND idempotency_is_operation(operation) AND NOT idempotency_is_built_in(operation) AND request IS NOT NULL
+           AND idempotency_admit_first_call(request_key, request, has_contract => FOUND,
+                                            max_key_bytes => max_key_bytes, max_request_bytes => max_bytes) THEN
             unused := idempotency_set_local('reservations', '1');
             IF date_part('epoch', wait_timeout) = 0 THEN
                 BEGIN
@@ -62,7 +63,7 @@ BEGIN
     RETURN idempotency_reserve(scope, operation, request_key, request, wait_timeout, contract, is_effect => false);
 END $$;
 
--- The common case is a small response for the transaction's only open reservation.
+-- The common case is a response for the transaction's only open reservation.
 CREATE FUNCTION @extschema@.complete_request(
     scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 200
 ) RETURNS @extschema@.idempotency_outcome
@@ -80,8 +81,8 @@ BEGIN
       FROM operation_contract AS c WHERE c.operation = operation;
     IF idempotency_local('reservations') = '1'
        AND idempotency_has_entry(idempotency_local('reservation'), scope, operation, request_key)
-       AND response IS NOT NULL AND idempotency_is_small(response, max_bytes)
-       AND idempotency_is_status(http_status) AND (http_status = ANY (transient_statuses)) IS NOT TRUE THEN
+       AND idempotency_is_status(http_status) AND (http_status = ANY (transient_statuses)) IS NOT TRUE
+       AND response IS NOT NULL AND idempotency_admit_body(response, max_bytes) THEN
         UPDATE idempotency_record AS i
            SET state = 'completed', response = response, http_status = http_status, completed_at = clock_timestamp()
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key AND i.state = 'pending'
@@ -100,7 +101,7 @@ BEGIN
     RETURN idempotency_finish(scope, operation, request_key, 'completed', response, http_status);
 END $$;
 
--- The common case is a small response for a pending attempt that an earlier transaction began, without a wait_timeout.
+-- The common case is a response for a pending attempt that an earlier transaction began, without a wait_timeout.
 -- A single statement then locks and finishes the attempt.
 CREATE FUNCTION @extschema@.complete_attempt(
     scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 200
@@ -120,10 +121,11 @@ BEGIN
       INTO retention, max_bytes, transient_statuses, configured, reconcile
       FROM operation_contract AS c WHERE c.operation = operation;
     IF configured IS NULL AND (current_setting('idempotency.wait_timeout', true) <> '') IS NOT TRUE
-       AND idempotency_local('acquired') = '' AND response IS NOT NULL AND idempotency_is_small(response, max_bytes)
+       AND idempotency_local('acquired') = ''
        AND idempotency_is_status(http_status) AND (http_status = ANY (transient_statuses)) IS NOT TRUE
        AND current_setting('transaction_isolation') = 'read committed'
-       AND current_setting('transaction_read_only') = 'off' THEN
+       AND current_setting('transaction_read_only') = 'off'
+       AND response IS NOT NULL AND idempotency_admit_body(response, max_bytes) THEN
         UPDATE idempotency_record AS i
            SET state = 'completed', response = response, http_status = http_status, completed_at = clock_timestamp(),
                lease_until = NULL, recovery_data = NULL

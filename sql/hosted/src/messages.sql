@@ -43,7 +43,7 @@ BEGIN
         END IF;
         SELECT c.wait_timeout, c.max_request_bytes INTO configured, max_bytes FROM operation_contract AS c
          WHERE c.operation = 'accept:v1';
-        IF NOT idempotency_is_small(message, max_bytes) THEN
+        IF NOT idempotency_admit_body(message, max_bytes) THEN
             PERFORM idempotency_check_body('message', message, max_bytes);
         END IF;
         IF idempotency_insert(idempotency_bound(wait_timeout, configured), subscriber, 'accept:v1', message_id,

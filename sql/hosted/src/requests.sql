@@ -97,8 +97,8 @@ BEGIN
                      WHEN r.state = 'in_progress' THEN 'live_attempt'
                      WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL THEN 'committed_pending'
                      ELSE 'open_attempt' END);
-        ELSIF NOT idempotency_is_plain_call(request_key, request, contract.max_key_bytes, contract.max_request_bytes)
-        THEN
+        ELSIF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
+                                               contract.max_key_bytes, contract.max_request_bytes) THEN
             PERFORM idempotency_check_first_call(operation, request_key, request, contract);
         END IF;
         -- The setting holds only one reservation. Further ones are found by an infinite lease; see transaction.sql.
@@ -146,8 +146,8 @@ BEGIN
             PERFORM idempotency_check_identity(scope, operation, request_key, contract);
         END IF;
     END IF;
-    IF response IS NULL
-       OR NOT (idempotency_is_status(http_status) AND idempotency_is_small(response, contract.max_response_bytes)) THEN
+    IF response IS NULL OR NOT idempotency_is_status(http_status)
+       OR NOT idempotency_admit_body(response, contract.max_response_bytes) THEN
         PERFORM idempotency_require('response', response), idempotency_check_status(http_status),
                 idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;

@@ -1,0 +1,80 @@
+"""Large bodies, size limits and unknown_operations keep the SQL edition on its fast paths, and are still enforced."""
+
+import itertools
+import json
+
+import pytest
+
+pytestmark = [pytest.mark.hosted, pytest.mark.parametrize("edition", ["sql_edition"], indirect=True)]
+
+TOKEN = "md5('t')::uuid"
+# The transactions of each kind of request.
+REQUESTS = {
+    "reservation": [
+        "SELECT FROM reserve_request({key}, {request}, '0'); SELECT state FROM complete_request({key}, {response})"
+    ],
+    "attempt": [
+        "SELECT FROM begin_attempt({key}, {request}, token => {token})",
+        "SELECT state FROM complete_attempt({key}, {token}, {response})",
+    ],
+}
+GENERAL_CALLS = """SELECT funcname, calls FROM pg_stat_xact_user_functions WHERE calls > 0 AND funcid = ANY (
+    '{idempotency_reserve, idempotency_finish, idempotency_finish_attempt, idempotency_check_first_call}'::regproc[])"""
+
+
+def text(length):
+    return f"to_jsonb(repeat('x', {length}))"
+
+
+@pytest.fixture
+def send(tenant, edition):
+    """A function that sends a reservation and an attempt with a new key each, and returns the set of their outputs.
+
+    An output is an error's SQLSTATE, or the request's state with any general functions that were called.
+    """
+    assert tenant("-U", "postgres", "-c", "ALTER ROLE tenant SET track_functions = pl") == ""
+    numbers = itertools.count()
+
+    def run(request="'1'", response="'1'", setting="SELECT"):
+        outputs = set()
+        for transactions in REQUESTS.values():
+            key = f"'s', 'a:v1', '{next(numbers)}'"
+            arguments = ["-c", setting]
+            for transaction in transactions:
+                calls = transaction.format(key=key, token=TOKEN, request=request, response=response)
+                arguments += ["-c", f"{calls}; {GENERAL_CALLS}"]
+            outputs.add(tenant(*arguments))
+        return outputs
+
+    return run
+
+
+def configure(tenant, **settings):
+    assert tenant("-c", f"SELECT FROM configure_operation('a:v1', '{json.dumps(settings)}')") == ""
+
+
+def test_fast_path_with_large_bodies(send):
+    for length in 2000, 100_000:
+        assert send(request=text(length)) == {"completed"}
+        assert send(response=text(length)) == {"completed"}
+
+
+def test_fast_path_with_size_limits(tenant, send):
+    limit = 1024 * 1024
+    configure(tenant, max_request_bytes=limit, max_response_bytes=limit)
+    assert send(request=text(200), response=text(200)) == {"completed"}
+    too_large_as_text = "to_jsonb(array_fill(1e100000, '{11}'))"
+    for body in text(limit), too_large_as_text:
+        assert send(request=body) == {"22023"}
+        assert send(response=body) == {"22023"}
+
+
+def test_fast_path_with_unknown_operations(tenant, send):
+    setting = "SET idempotency.unknown_operations = '{}'".format
+    # The setting is empty after RESET, or after a transaction with SET LOCAL.
+    for value in "allow", "":
+        assert send(setting=setting(value)) == {"completed"}
+    for value in "refuse", "REFUSE":
+        assert send(setting=setting(value)) == {"22023"}
+    configure(tenant, retention="1 day")
+    assert send(setting=setting("refuse")) == {"completed"}
