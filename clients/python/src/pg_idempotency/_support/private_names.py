@@ -96,6 +96,10 @@ def session_connections(transaction: object) -> Any:
     return _get(transaction, "_connections", "sqlalchemy.orm.SessionTransaction")
 
 
+def has_before_commit_listener(session: object) -> bool:
+    return bool(_get(session, "dispatch", "sqlalchemy.orm.Session").before_commit)
+
+
 def redirect_bind(transaction: Any, bind: object, connection: object) -> None:
     """Makes a SessionTransaction use `connection` instead of `bind`."""
     # A strong reference to the transaction would be a cycle.

@@ -14,7 +14,6 @@ from typing import Any
 
 from ..._database.drivers import AsyncDriver, Asyncpg, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 from ..._database.exclusive import current_guard
-from ..._support.replaced import replaced
 from .rules import AFTER_THE_END, Guard, unsupported
 
 # An attribute that marks the classes from `_watching_class`, so that a nested call does not derive another.
@@ -55,44 +54,20 @@ def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> G
     """Attaches a guard to a SQLAlchemy session or connection, until `cleanup` is closed."""
     from sqlalchemy.orm import Session
 
+    from .session import CallbackSession
     from .sqlalchemy import SqlAlchemyGuard
 
     target = database.synchronous()
     if isinstance(target, Session):
-        guard = SqlAlchemyGuard(target, _keep_transaction_open(target, cleanup))
-        guard.emulates_commits = True
+        session = CallbackSession(target, cleanup)
+        guard = SqlAlchemyGuard(target, session.transaction)
+        guard.emulates_commits, guard.before_lock = True, session.expire_stale
         guard.attach(target.connection())
     else:
         guard = SqlAlchemyGuard(None, lambda: None)
         guard.attach(target)
     cleanup.callback(guard.detach)
     return guard
-
-
-def _keep_transaction_open(session: Any, cleanup: ExitStack) -> Callable[[], object]:
-    """Makes session.begin() a savepoint and session.commit() a flush, until `cleanup` is closed.
-
-    Returns a function whose result changes whenever the callback would have begun a new transaction.
-    """
-    begin, commits = session.begin, 0
-    blocks: list[Any] = []
-
-    def begin_block(nested: bool = False) -> Any:
-        block = begin(nested=True)
-        if not nested:
-            blocks.append(block)
-        return block
-
-    def commit() -> None:
-        nonlocal commits
-        session.flush()
-        if blocks and blocks[-1].is_active:
-            blocks[-1].commit()
-        commits += 1
-
-    cleanup.enter_context(replaced(session, "begin", begin_block))
-    cleanup.enter_context(replaced(session, "commit", commit))
-    return lambda: (commits, [block for block in blocks if block.is_active][:1])
 
 
 def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:

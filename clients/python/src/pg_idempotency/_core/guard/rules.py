@@ -70,6 +70,7 @@ class Guard:
         self.driver_connection: Any = None
         self.before_write: Callable[[], None] | None = None
         """Is called before a statement that a rollback would undo: a write, a lock, a setting or a function call."""
+        self.before_lock: Callable[[], None] | None = None
         self._savepoints: list[tuple[str, Work]] = []
         """The open savepoints since the reservation, each with the work that precedes it."""
         self._transaction: object = None
@@ -152,6 +153,8 @@ class Guard:
                 self.before_write()
                 if not self.is_watching:  # The callback has given up the key, and detached this guard.
                     return
+            if self.before_lock and statement.takes_lock:
+                self.before_lock()
             self._note_settings(statement, parameters)
             if statement.kind not in (Kind.SET, Kind.SAVEPOINT):
                 self._check_settings()
@@ -161,7 +164,7 @@ class Guard:
         if not self.is_watching:
             return
         statements, self.is_aborted = self.parse(sql), False
-        for kind, savepoint, _, functions, _ in statements:
+        for kind, savepoint, _, functions, *_ in statements:
             if kind is not Kind.READ:
                 self.has_just_written = kind is Kind.WRITE
             if kind is Kind.SAVEPOINT:

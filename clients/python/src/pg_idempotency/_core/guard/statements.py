@@ -36,6 +36,8 @@ class Statement(NamedTuple):
     """The names that a query of the kind CALL may call, without their schemas. Empty for another command."""
     session_locks: frozenset[str] = frozenset()
     """The members of `SESSION_LOCKS` and `SESSION_UNLOCKS` that it calls."""
+    takes_lock: bool = False
+    """It explicitly takes a row, table or advisory lock."""
 
     def changed_settings(self, parameters: object) -> Iterator[tuple[str | None, bool]]:
         """Yields each name, or None if it is computed, and whether the change can be local to the transaction."""
@@ -70,6 +72,7 @@ _NOT_CALLS = frozenset(
 )
 SESSION_LOCKS = {"pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared"}
 SESSION_UNLOCKS = {"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
+_ADVISORY_LOCKS = SESSION_LOCKS | {name.replace("_lock", "_xact_lock") for name in SESSION_LOCKS}
 # SET SCHEMA and SET SESSION AUTHORIZATION change settings that have other names.
 _SPELLED_SETTINGS = {
     "schema": "search_path",
@@ -136,11 +139,12 @@ def _classify(tokens: list[Operand]) -> Statement:
     settings = tuple(_set_config_calls(tokens))
     functions = _functions(tokens)
     kind, locks = _kind(tokens, functions), functions & (SESSION_LOCKS | SESSION_UNLOCKS)
+    takes_lock = kind is Kind.LOCK or _locks_rows(tokens) or bool(functions & _ADVISORY_LOCKS)
     if kind is Kind.CALL and first in _QUERIES:
-        return Statement(kind, settings=settings, functions=functions, session_locks=locks)
+        return Statement(kind, settings=settings, functions=functions, session_locks=locks, takes_lock=takes_lock)
     # A SELECT of set_config() without FROM reads no table, so it counts as SET.
     only_sets = settings and kind is Kind.READ and "from" not in tokens
-    return Statement(Kind.SET if only_sets else kind, settings=settings, session_locks=locks)
+    return Statement(Kind.SET if only_sets else kind, settings=settings, session_locks=locks, takes_lock=takes_lock)
 
 
 def _kind(tokens: list[Operand], functions: frozenset[str]) -> Kind:
@@ -149,15 +153,18 @@ def _kind(tokens: list[Operand], functions: frozenset[str]) -> Kind:
         return Kind.WRITE
     if tokens[0] not in _QUERIES:
         return Kind.READ if tokens[0] in _READS else Kind.LOCK if tokens[0] == "lock" else Kind.CALL
-    pairs = list(pairwise(tokens))
     # In a WITH query, each subcommand follows an opening parenthesis, and the main command a closing one.
-    commands = {word for before, word in pairs if before in ("(", ")")}
+    commands = {word for before, word in pairwise(tokens) if before in ("(", ")")}
     if tokens[0] == "with" and commands & {"insert", "update", "delete", "merge"}:
         return Kind.WRITE
-    # FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE or FOR KEY SHARE.
-    if any(before == "for" and word in ("update", "share", "no", "key") for before, word in pairs):
+    if _locks_rows(tokens):
         return Kind.LOCK
     return Kind.CALL if functions else Kind.READ
+
+
+def _locks_rows(tokens: list[Operand]) -> bool:
+    """Whether the command contains FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE or FOR KEY SHARE."""
+    return any(before == "for" and word in ("update", "share", "no", "key") for before, word in pairwise(tokens))
 
 
 def _functions(tokens: list[Operand]) -> frozenset[str]:

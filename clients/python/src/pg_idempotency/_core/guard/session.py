@@ -1,0 +1,103 @@
+"""Keeps the transaction of a SQLAlchemy session open while a callback begins and commits transactions.
+
+A real commit expires the session's objects. A callback's commit does not, because existing callbacks read them where
+they cannot be reloaded. They expire at the next lock instead, where a stale value would cause a lost update.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from sqlalchemy import event, inspect
+from sqlalchemy.orm import InstanceState, Session, SessionTransaction
+
+from ..._support.log import warn_once
+from ..._support.private_names import has_before_commit_listener
+from ..._support.replaced import replaced
+
+_ONLY_FLUSHES = (
+    "a callback's commit only flushes the session, so loaded objects keep their values, and session.commit() fires no "
+    "commit listeners; call session.refresh() where you need current values, and session.flush() instead of committing."
+    " See python-transactions.md#callbacks in the manual."
+)
+
+
+class CallbackSession:
+    """Makes session.begin() a savepoint and session.commit() a flush, until `cleanup` is closed."""
+
+    def __init__(self, session: Session, cleanup: ExitStack) -> None:
+        self._session, self._cleanup = session, cleanup
+        self._original_begin, self._original_refresh = session.begin, session.refresh
+        self._commits = 0
+        self._blocks: list[SessionTransaction] = []
+        self.stale: WeakKeyDictionary[InstanceState[Any], set[str]] = WeakKeyDictionary()
+        """The objects that a real transaction would have expired, each with the attributes refreshed since."""
+        if isinstance(outer := getattr(session.commit, "__self__", None), CallbackSession):
+            self.stale = outer.stale  # The enclosing callback may lock after this one has committed.
+        for name, method in ("begin", self._begin), ("commit", self._commit), ("refresh", self._refresh):
+            cleanup.enter_context(replaced(session, name, method))
+
+    def transaction(self) -> object:
+        """Identifies the transaction in which the callback would be without a key. None is its implicit first one."""
+        block = next((block for block in self._blocks if block.is_active), None)
+        return (self._commits, block) if self._commits or block else None
+
+    def expire_stale(self) -> None:
+        """Expires the stale objects, except for their pending changes."""
+        if not self.stale:
+            return
+        session = self._session
+        has_changes = bool(session.new or session.dirty or session.deleted)
+        for state, kept in list(self.stale.items()):
+            if (instance := state.object) is None or not state.persistent or state.session is not session:
+                continue
+            if state.modified and (version := state.mapper.version_id_col) is not None:
+                kept.add(state.mapper.get_property_by_column(version).key)  # The flush must still detect a conflict.
+            if names := state.unmodified - kept:
+                session.expire(instance, names)
+            # get() reloads only a wholly expired object. This cannot cascade, now that its relationships are unloaded.
+            if not has_changes and not kept:
+                session.expire(instance)
+        self.stale.clear()
+
+    def _begin(self, nested: bool = False) -> SessionTransaction:
+        block = self._original_begin(nested=True)
+        if not nested:
+            if not self._blocks:
+                event.listen(self._session, "after_rollback", self._note_rollback)
+                self._cleanup.callback(event.remove, self._session, "after_rollback", self._note_rollback)
+            self._blocks.append(block)
+            self._cleanup.enter_context(replaced(block, "commit", partial(self._save, block.commit)))
+        return block
+
+    def _commit(self) -> None:
+        if has_before_commit_listener(self._session):
+            warn_once(_ONLY_FLUSHES)
+        self._save(self._session.flush)
+        if self._blocks and self._blocks[-1].is_active:
+            self._blocks[-1].commit()
+        self._commits += 1
+
+    def _save(self, flush: Callable[..., None], **options: object) -> None:
+        """Calls `flush` in place of a commit, and notes the objects that the commit would have expired."""
+        added = self._session.new
+        flush(**options)
+        if self._session.expire_on_commit:
+            self._mark_stale()
+            if any(not state.expired and state.object not in added for state in self.stale):
+                warn_once(_ONLY_FLUSHES)
+
+    def _refresh(self, instance: Any, attribute_names: Iterable[str] | None = None, *rest: Any, **options: Any) -> None:
+        self._original_refresh(instance, attribute_names, *rest, **options)
+        if (state := inspect(instance)) in self.stale:
+            self.stale[state].update(attribute_names or state.unmodified)
+
+    def _note_rollback(self, session: Session) -> None:
+        if session.get_nested_transaction() in self._blocks:  # A real rollback ignores expire_on_commit.
+            self._mark_stale()
+
+    def _mark_stale(self) -> None:
+        states = map(inspect, self._session.identity_map.values())
+        self.stale.update({state: set() for state in states if not state.expired})
