@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from .._core.callbacks import check_result
 from .._core.guard.callback import guarded
 from .._core.lease import DEFAULT_ATTEMPT_TIMEOUT
-from .._database.drivers import Driver, driver
+from .._database.drivers import Driver, current_session, driver
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Result, integer, interval, text
 from .._http.stored import Response, replayable
 from .._support.log import fields, logger
@@ -172,7 +172,7 @@ def recover_attempts(
         elif listed.needs_decision and _is_taken(database, key):
             counts["raced"] += 1
         else:
-            counts[_recover(database, key, listed, decide, timeout)] += 1
+            counts[_recover(current_session(connection), key, listed, decide, timeout)] += 1
     return RecoveryCounts(**counts)
 
 
@@ -203,11 +203,12 @@ def _is_taken(database: Driver, key: Key) -> bool:
     return database.commit(key.call("find_attempt", "pg_catalog.min(state)"))[0] not in _WITHOUT_OUTCOME_OR_LEASE
 
 
-def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attempt_timeout: float) -> str:
+def _recover(connection: object, key: Key, listed: _Listed, decide: _Decide, attempt_timeout: float) -> str:
     """Asks `decide` about one attempt, and commits the verdict together with the writes of `record`.
 
     Returns the field of `RecoveryCounts` to increment. Raises only errors that would also affect the other keys.
     """
+    database = driver(connection)
     result = record = None
     try:
         decision = _ask(database, decide, listed.attempt) if listed.needs_decision else RUN_AGAIN
@@ -235,7 +236,7 @@ def _recover(database: Driver, key: Key, listed: _Listed, decide: _Decide, attem
             if record is not None:
                 database.call(_set_lock_timeout(lock_timeout))
                 with guarded(database):
-                    check_result(record(database.connection))
+                    check_result(record(connection))
                 database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
             has_recorded = True
         if not has_recorded:  # The block has absorbed psycopg.Rollback.

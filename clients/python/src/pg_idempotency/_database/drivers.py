@@ -346,8 +346,14 @@ def current_session(session: Any) -> Any:
     return session() if scoped or is_instance(session, "sqlalchemy.ext.asyncio", "async_scoped_session") else session
 
 
+def untraced(connection: object) -> object:
+    """Returns the connection inside a tracer's proxy, such as Datadog's, which claims the connection's class."""
+    inner = getattr(connection, "__wrapped__", None)
+    return untraced(inner) if inner is not None and inner.__class__ is connection.__class__ else connection
+
+
 def driver(connection: object) -> Driver:
-    connection = current_session(connection)
+    connection = untraced(current_session(connection))
     if is_instance(connection, "psycopg2.extensions", "connection"):
         return Psycopg2(connection)
     if is_instance(connection, "psycopg", "Connection"):
@@ -366,7 +372,7 @@ def driver(connection: object) -> Driver:
 
 
 def async_driver(connection: object) -> AsyncDriver:
-    connection = current_session(connection)
+    connection = untraced(current_session(connection))
     if is_instance(connection, "psycopg", "AsyncConnection"):
         return AsyncPsycopg(connection)
     if is_instance(connection, "asyncpg", "Connection"):

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple, NoReturn
 
+from ..._database.drivers import untraced
 from ..._database.exclusive import NO_HANDLER, current_guard
 from ..._database.statements import IDLE, IN_TRANSACTION, literal
 from ..._support.log import warn_once
@@ -235,7 +236,7 @@ class Guard:
 
     def parse(self, sql: Any) -> tuple[Statement, ...]:
         if hasattr(sql, "as_string"):
-            sql = sql.as_string(self.driver_connection)
+            sql = sql.as_string(untraced(self.driver_connection))
         return parse(sql.decode("latin-1") if isinstance(sql, bytes) else str(sql))
 
     def _position(self, savepoint: str) -> int:
