@@ -3,7 +3,6 @@
 from contextlib import contextmanager, suppress
 
 import django_support
-import pg_idempotency
 import pytest
 from comparison import engine, new_key, reason, rows
 from django.db import DatabaseError, connection, transaction
@@ -74,11 +73,6 @@ def test_one_warning_per_process(serve, logged, held, sql, warnings):
     assert (send(new_key()).status_code, len(logged(REMEDY))) == (201, warnings)
     send = django_support.sender(protected(lambda _: work(execute) or HttpResponse()))
     assert (send(new_key()).status_code, len(logged(REMEDY))) == (200, warnings)
-
-
-def test_no_warning_outside_a_route(logged):
-    pg_idempotency.once(connection, "ada", "lock:v1", "k", {}, lambda _: execute(f"{LOCK}; {UNLOCK}"))
-    assert not logged(REMEDY)
 
 
 FAILURES = {

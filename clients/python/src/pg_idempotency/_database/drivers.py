@@ -3,7 +3,14 @@
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, closing, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+)
 from typing import Any, Self, cast
 
 from .._support.private_names import in_psycopg_block, in_sqlalchemy_block, is_block_of_test
@@ -254,10 +261,14 @@ class Django(Driver):
         if not self.connection.in_atomic_block:
             self.connection.commit()
 
-    def begin(self) -> Any:
+    @contextmanager
+    def begin(self) -> Iterator[None]:
+        """The callbacks in `after_block` run when the block has committed or rolled back."""
         from django.db import transaction
 
-        return transaction.atomic(self.connection.alias)
+        self.after_block = ExitStack()
+        with self.after_block, transaction.atomic(self.connection.alias):
+            yield
 
     def send(self, call: Call) -> Any:
         return send_through_django(self.connection, call, self.execute)

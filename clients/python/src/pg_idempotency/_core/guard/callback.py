@@ -38,6 +38,7 @@ def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
             from .django import DjangoGuard
 
             guard = cleanup.enter_context(DjangoGuard(database.connection, None))
+            database.after_block.callback(guard.retry_unlocks)
         else:
             guard = _driver(database, cleanup)
         guard.enter()

@@ -144,7 +144,7 @@ class Guard:
         for statement in self.parse(sql):
             if statement.kind in (Kind.RELEASE, Kind.ROLLBACK_TO):
                 continue
-            if statement.session_locks and self.route_name:
+            if statement.session_locks:
                 self.note_session_lock(statement)
             self.check()
             self.is_used = True
@@ -209,13 +209,13 @@ class Guard:
         set_role(str(role))
 
     def note_session_lock(self, statement: Statement) -> None:
-        """Is called before a route's handler takes or releases a session-level advisory lock."""
+        """Is called before the handler takes or releases a session-level advisory lock."""
         if statement.session_locks & SESSION_LOCKS:
             warn_once(
                 "the handler took a session-level advisory lock in the request's transaction; if it unlocks before the "
                 "request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead",
                 "a-lock-ends-before-the-commit",
-                prefix=f"{self.route_name}: ",
+                prefix=f"{self.route_name or 'in a callback'}: ",
             )
 
     def reservation_undone(self) -> None:
