@@ -1,6 +1,8 @@
 """attempt() after the provider has been called."""
 
 import pickle
+from contextlib import nullcontext, suppress
+from functools import partial
 
 import django.db
 import pg_idempotency as package
@@ -72,3 +74,51 @@ def test_error_of_record_says_that_the_provider_was_called(subject):
     with pytest.raises(LookupError) as raised:
         subject.attempt(lambda _: "AB12", "book:v1", record=subject.write_and_fail)
     assert "the provider was called" in raised.value.__notes__[0]
+
+
+def after_a_reconnection(subject, disconnect, record):
+    """Returns a `record` whose first run loses its connection."""
+    faults = [disconnect]
+
+    def interrupted(*arguments):
+        subject.execute("SELECT 1")
+        if faults:
+            faults.pop()()
+        record(*arguments)
+
+    return interrupted
+
+
+@pytest.mark.parametrize("subject", ["django", "sqlalchemy session", "async sqlalchemy session"], indirect=True)
+@pytest.mark.parametrize(("sql", "state"), [("SELECT 1 / 0", "unknown"), ("ROLLBACK", "completed")])
+def test_outcome_after_a_reconnection_has_committed(subject, disconnect, sql, state):
+    def record(*_):
+        subject.write()
+        with suppress(Exception):
+            subject.execute(sql)
+
+    with pytest.raises(Exception, match="aborted") if state == "unknown" else nullcontext():
+        subject.attempt(lambda _: "AB12", "book:v1", record=after_a_reconnection(subject, disconnect, record))
+    assert (subject.select(FIND), subject.count()) == (state, 0)
+
+
+@pytest.mark.parametrize("subject", ["sqlalchemy session"], indirect=True)
+@pytest.mark.parametrize("before", ["query", "disconnect"])
+def test_record_commits_its_session_in_every_kind_of_transaction(subject, disconnect, logged, before):
+    def record(session, _):
+        for _ in range(2):
+            subject.write()
+            session.commit()
+
+    if before == "query":
+        subject.attempt(lambda _: subject.execute("SELECT 1"), "book:v1", record=record)
+    else:
+        subject.attempt(lambda _: "AB12", "book:v1", record=after_a_reconnection(subject, disconnect, record))
+    assert (subject.select(FIND), subject.count(), logged("")) == ("completed", 2, [])
+
+
+@pytest.mark.parametrize("subject", ["psycopg2"], indirect=True)
+def test_record_with_a_function_as_cursor_factory(subject):
+    subject.connection.cursor_factory = partial(subject.connection.cursor_factory)
+    subject.attempt(lambda _: "AB12", record=subject.write)
+    assert subject.count() == 1

@@ -234,10 +234,10 @@ def _recover(connection: object, key: Key, listed: _Listed, decide: _Decide, att
                 return "raced"
             has_verdict = True
             if record is not None:
-                database.call(_set_lock_timeout(lock_timeout))
+                database.accept(_set_lock_timeout(lock_timeout))
                 with guarded(database):
                     check_result(record(connection))
-                database.execute("SELECT 1")  # Fails if record caught a database error; COMMIT would roll back.
+                database.accepted()
             has_recorded = True
         if not has_recorded:  # The block has absorbed psycopg.Rollback.
             raise RuntimeError("record has rolled back the transaction")

@@ -24,6 +24,7 @@ from ..errors import (
     with_entry,
 )
 from .callbacks import check_callback, check_result
+from .guard.callback import guarded
 from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
 
 C = TypeVar("C")
@@ -80,6 +81,9 @@ def attempt(
     exception from `fn` is raised again and leaves the outcome unknown, unless it is `NotPerformedError`. So does
     an interruption, such as `KeyboardInterrupt`. If `Attempt.may_have_acted` is true, return no refusal but the
     provider's.
+
+    `record` follows the rules for the callback of `once`, but a COMMIT statement, a write on a second connection or a
+    leftover local setting only causes a warning.
 
     The lease is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it, so `fn`
     must not. `wait_timeout` is how long to wait for a transaction that holds the key; None uses the database's setting.
@@ -188,7 +192,9 @@ class Run:
 
     async def _end_transaction(self, method: str) -> None:
         """Calls "commit" or "rollback" if the callback has left a transaction open, for example by a lazy load."""
-        if self.database.in_transaction() and not self._is_in_test:
+        # After a rejected commit(), a SQLAlchemy connection reports no transaction, but still needs a rollback.
+        may_be_inactive = method == "rollback" and isinstance(self.database, SqlAlchemy | AsyncSqlAlchemy)
+        if (may_be_inactive or self.database.in_transaction()) and not self._is_in_test:
             await resolved(getattr(self.database.connection, method)())
 
     async def _complete(self, result: Result, record: Callable[[Any], Awaitable[object]] | None) -> Row:
@@ -210,7 +216,8 @@ class Run:
             if not record:
                 return await self.send(call)
             async with self._transaction():
-                check_result(await record(result.response))
+                with guarded(database, is_record=True):
+                    check_result(await record(result.response))
                 return cast(Row, await resolved(database.call(call)))
         except Exception as error:
             if not (may_retry and is_lost(error) and await self._reconnect()):
@@ -219,7 +226,10 @@ class Run:
             # The retry stores the result first, because its column `replayed` shows whether the first try committed.
             state, has_committed, *stored = await resolved(database.call(call))
             if record and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
-                check_result(await record(result.response))
+                with guarded(database, is_record=True):
+                    check_result(await record(result.response))
+                # If `record` has aborted or rolled back the transaction, this fails or stores the result again.
+                await resolved(database.call(call))
             return state, False, *stored
 
     @asynccontextmanager

@@ -27,7 +27,7 @@ def once(
 ) -> Outcome:
     """Runs `fn(connection)` once per key and stores its result, a JSON value or a `Result`.
 
-    An exception rolls back the work and frees the key. `commit` chooses who commits:
+    An exception rolls back the work and frees the key. A refusal keeps the work. `commit` chooses who commits:
 
     - True commits, together with earlier work in an open transaction. Inside a block such as `with atomic()` or `with
       session.begin()`, it raises `InTransactionError` instead of running `fn`.
@@ -39,11 +39,14 @@ def once(
     the database's setting. Raises `RequestMismatchError` if the key was used for a different `request`.
 
     In `fn`, `atomic()`, `connection.transaction()`, `begin_nested()` and `session.begin()` become savepoints, and
-    `session.commit()` only flushes. If `fn` ends the transaction, as with COMMIT or `session.rollback()`, writes on a
-    second connection of the same pool, or does anything else that transaction mode rejects in a route, its later
-    statements fail and the call raises an error. With a psycopg or asyncpg connection, these checks do not see a second
-    connection, psycopg's COPY, named cursors, cursors of an explicitly chosen class, or cursors and prepared statements
-    that were created before the call.
+    `session.commit()` only flushes: loaded objects expire at the next lock. If `fn` ends the transaction, as with
+    COMMIT or `session.rollback()`, or writes on a second connection of the same pool, its later statements fail and the
+    call raises an error. With a psycopg or asyncpg connection, these checks do not see a second connection, psycopg's
+    COPY, named cursors, cursors of an explicitly chosen class, or cursors and prepared statements that were created
+    before the call.
+
+    SET LOCAL lasts until the real commit. Only with a SQLAlchemy session does the call reject a statement that would
+    see the role or tenant of an earlier block or commit.
     """
     commit, schema = checked("commit", commit), checked("schema", schema)
     wait = checked("wait_timeout", wait_timeout)

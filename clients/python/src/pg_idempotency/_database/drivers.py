@@ -100,11 +100,11 @@ class Driver(_Base):
         return self.execute(*call.render(self.placeholder()))
 
     def accept(self, call: Call) -> bool:
-        """Calls accept_message. If it returns True, call `accepted` after the callback."""
+        """Runs the last call before a callback that must not commit. If it returns True, call `accepted` afterwards."""
         return bool(self.call(call)[0])
 
     def accepted(self) -> None:
-        """Checks that the callback of `consume` has left the transaction usable."""
+        """Checks that the callback has left the transaction usable."""
         self.execute("SELECT 1")  # Fails if the callback caught a database error; COMMIT would roll back silently.
 
     def commit(self, call: Call) -> Row:
@@ -202,10 +202,10 @@ class Psycopg2(Driver):
         self.execute("RELEASE pg_idempotency")
 
     def accept(self, call: Call) -> bool:
-        """Calls accept_message, and opens a cursor that makes COMMIT fail until `accepted` closes it."""
+        """Also opens a cursor that makes COMMIT fail until `accepted` closes it."""
         # psycopg2 cannot intercept the callback's commit(). COMMIT runs the query of this cursor, and so fails.
         self.cursor = f"pg_idempotency_{depth(self.connection)}"
-        query = "SELECT ('the callback of consume() must not commit ' || pg_catalog.random())::integer"
+        query = "SELECT ('the callback of consume() or a recovery must not commit ' || pg_catalog.random())::integer"
         sql, values = call.render(self.placeholder())
         with translated(call.schema, call.function):
             first = bool(self.execute(f"DECLARE {self.cursor} CURSOR WITH HOLD FOR {query}; {sql}", values)[0])

@@ -1,8 +1,9 @@
-"""Guards the callback of `once` and `consume`, on each kind of connection.
+"""Guards the callback of `once` and `consume`, and each `record`, on each kind of connection.
 
 A callback that ended the transaction would separate its work from the key. To prevent that, this module replaces:
 
 - `begin` and `commit` of a SQLAlchemy session, with a savepoint and a flush;
+- `commit` of SQLAlchemy's proxy for the driver's connection, which fires no event, with a rejection;
 - `cursor_factory` of a psycopg connection, or the class of an asyncpg connection, with a subclass that shows each
   statement to the guard first.
 """
@@ -14,7 +15,9 @@ from typing import Any
 
 from ..._database.drivers import AsyncDriver, Asyncpg, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 from ..._database.exclusive import current_guard
-from .rules import AFTER_THE_END, Guard, unsupported
+from ..._support.private_names import session_connections
+from ..._support.replaced import replaced
+from .rules import AFTER_THE_END, ENDS_TRANSACTION, Guard, unsupported
 
 # An attribute that marks the classes from `_watching_class`, so that a nested call does not derive another.
 _WATCHES = "_pg_idempotency_watches"
@@ -26,21 +29,21 @@ _guards: dict[int, list[Guard]] = {}
 
 
 @contextmanager
-def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
+def guarded(database: Driver | AsyncDriver, *, is_record: bool = False) -> Iterator[None]:
     """Watches the connection's statements during the block.
 
-    Raises the guard's rejection, even if the callback has caught it.
+    Raises the guard's rejection, even if the callback has caught it. `is_record` is as in `Guard`.
     """
     with ExitStack() as cleanup:
         if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
-            guard = _sqlalchemy(database, cleanup)
+            guard = _sqlalchemy(database, cleanup, is_record)
         elif isinstance(database, Django):
             from .django import DjangoGuard
 
-            guard = cleanup.enter_context(DjangoGuard(database.connection, None))
+            guard = cleanup.enter_context(DjangoGuard(database.connection, None, is_record))
             database.after_block.callback(guard.retry_unlocks)
         else:
-            guard = _driver(database, cleanup)
+            guard = _driver(database, cleanup, is_record)
         guard.enter()
         cleanup.callback(guard.leave)
         try:
@@ -51,7 +54,7 @@ def guarded(database: Driver | AsyncDriver) -> Iterator[None]:
             raise
 
 
-def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> Guard:
+def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack, is_record: bool) -> Guard:
     """Attaches a guard to a SQLAlchemy session or connection, until `cleanup` is closed."""
     from sqlalchemy.orm import Session
 
@@ -61,24 +64,31 @@ def _sqlalchemy(database: SqlAlchemy | AsyncSqlAlchemy, cleanup: ExitStack) -> G
     target = database.synchronous()
     if isinstance(target, Session):
         session = CallbackSession(target, cleanup)
-        guard = SqlAlchemyGuard(target, session.transaction)
+        guard = SqlAlchemyGuard(target, session.transaction, is_record)
         guard.emulates_commits, guard.before_lock = True, session.expire_stale
-        guard.attach(target.connection())
+        if is_record and not session_connections(target.get_transaction()):
+            guard.attach_at_begin(target, cleanup)
+        else:
+            guard.attach(target.connection())
     else:
-        guard = SqlAlchemyGuard(None, lambda: None)
+        guard = SqlAlchemyGuard(None, lambda: None, is_record)
         guard.attach(target)
     cleanup.callback(guard.detach)
+    if guard.connection and not is_record:
+        cleanup.enter_context(replaced(guard.connection.connection, "commit", lambda: guard.reject(ENDS_TRANSACTION)))
     return guard
 
 
-def _driver(database: Driver | AsyncDriver, cleanup: ExitStack) -> Guard:
+def _driver(database: Driver | AsyncDriver, cleanup: ExitStack, is_record: bool) -> Guard:
     """Attaches a guard to a psycopg or asyncpg connection, until `cleanup` is closed."""
-    connection, guard = database.connection, Guard()
+    connection, guard = database.connection, Guard(is_record)
     guard.watch(connection)
     name = "__class__" if isinstance(database, Asyncpg) else "cursor_factory"
     if not hasattr(original := getattr(connection, name), _WATCHES):
         # Without a factory, a connection of psycopg2 chooses the class, as RealDictConnection does.
         base: Any = original or type(connection.cursor())
+        if is_record and not isinstance(base, type):  # A factory function has no subclass.
+            return guard
         setattr(connection, name, _watching_class(base, type(database)))
         # After a rollback, the class stays, to stop the tasks that the callback has left running. An asyncpg pool
         # takes back only its own class of proxy, which it then disables.

@@ -21,9 +21,9 @@ from .statements import SESSION_UNLOCKS, Statement
 class DjangoGuard(Guard):
     """Watches the connection inside a `with` block."""
 
-    def __init__(self, connection: Any, transaction: Callable[[], object] | None) -> None:
+    def __init__(self, connection: Any, transaction: Callable[[], object] | None, is_record: bool = False) -> None:
         """`transaction` is as in `Guard.before`, or None if the handler has only one."""
-        super().__init__()
+        super().__init__(is_record)
         self.connection, self.transaction = connection, transaction
         self.is_undone = False
         """The application has rolled back to a savepoint that precedes the reservation."""
@@ -88,7 +88,7 @@ def _check_second_connection(execute: Callable[..., object], sql: object, *argum
     guard, connection = current_guard.get(), arguments[-1]["connection"]
     if _is_second(guard, connection):
         if guard.writes_or_locks(sql):
-            guard.reject(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
+            guard.reject_or_warn(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
         if guard.route_name and connection.settings_dict["OPTIONS"].get("pool"):
             report_shared_pool(guard.route_name)
     return execute(sql, *arguments)

@@ -48,7 +48,11 @@ class Guard:
     A rejection is final: later statements raise it again, and so does `check`, so catching it commits nothing.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_record: bool = False) -> None:
+        self.is_record = is_record
+        """The handler is the `record` of `attempt`. The provider has acted, so a rejection would lose its response."""
+        self._may_be_idle = is_record
+        """An ORM sends BEGIN only with the first statement of `record`."""
         self.failure: Exception | None = None
         """The error that fails the request. Once it is set, the transaction must not commit."""
         self.route_name: str | None = None
@@ -91,6 +95,7 @@ class Guard:
         """
         self.driver_connection, self._execute, self.is_watching = driver_connection, execute, True
         self.is_aborted, self.work, self._savepoints = False, Work(), []
+        self._may_be_idle = self.is_record and self.status() == IDLE
 
     def enter(self) -> None:
         """Makes this the guard of the current context, until `leave`."""
@@ -123,14 +128,20 @@ class Guard:
 
     def check(self) -> None:
         """Raises an earlier rejection, or records and raises a new one if the transaction has ended unnoticed."""
-        if self.is_watching and not self.failure and self.status() == IDLE:
-            self.failure = unsupported(ENDS_TRANSACTION)
+        if self.is_watching and not self.failure and not self._may_be_idle and self.status() == IDLE:
+            self.reject_or_warn(ENDS_TRANSACTION)
         if self.failure:
             raise self.failure
 
     def reject(self, problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> NoReturn:
         self.failure = self.failure or unsupported(problem, entry)
         raise self.failure
+
+    def reject_or_warn(self, problem: str, entry: Entry = "a-handler-cannot-run-in-the-transaction") -> None:
+        """Handles a problem that does not prevent `record` from completing its attempt."""
+        if not self.is_record:
+            self.reject(problem, entry)
+        warn_once(problem, entry, prefix="in the record callback of attempt(): ")
 
     def before(self, sql: object, parameters: object, transaction: object = None) -> None:
         """Checks SQL that is about to run. Rejects it if it ends the transaction or would see a leftover setting.
@@ -148,8 +159,10 @@ class Guard:
                 self.note_session_lock(statement)
             self.check()
             self.is_used = True
-            if statement.kind is Kind.END:
+            if statement.rolls_back and transaction:  # It would also undo the handler's earlier commits.
                 self.reject(ENDS_TRANSACTION)
+            if statement.kind is Kind.END:
+                self.reject_or_warn(ENDS_TRANSACTION)
             if self.before_write and statement.kind not in (Kind.READ, Kind.SAVEPOINT):
                 self.before_write()
                 if not self.is_watching:  # The callback has given up the key, and detached this guard.
@@ -164,7 +177,7 @@ class Guard:
         """Updates `work` and the stack of savepoints after SQL has succeeded. A `row_count` of -1 means unknown."""
         if not self.is_watching:
             return
-        statements, self.is_aborted = self.parse(sql), False
+        statements, self.is_aborted, self._may_be_idle = self.parse(sql), False, False
         for kind, savepoint, _, functions, *_ in statements:
             if kind is not Kind.READ:
                 self.has_just_written = kind is Kind.WRITE
@@ -174,7 +187,7 @@ class Guard:
                 del self._savepoints[max(self._position(savepoint), 0) :]
             elif kind is Kind.ROLLBACK_TO:
                 del self._savepoints[self._position(savepoint) + 1 :]
-                if not self._savepoints:
+                if not self._savepoints and not self.is_record:
                     self.reservation_undone()
                 self.work = self._savepoints[-1][1] if self._savepoints else Work()
             # A write that reports no rows counts only as a possible write. One count cannot describe several commands.
@@ -225,6 +238,8 @@ class Guard:
     def failed(self, error: BaseException) -> None:
         """Records a statement's error. A serialization failure fails the request even if the handler catches it."""
         self.is_aborted = self.is_aborted or bool(sqlstate(error))
+        if self.is_record and not self._transaction:  # It may ignore the failure of a savepoint.
+            return
         # A savepoint keeps the snapshot, so the handler's retry would fail in the same way, indefinitely.
         if self.is_watching and not self.failure and sqlstate(error) == "40001":
             self.failure = UnavailableError("the transaction could not be serialized; retry with the same key")
@@ -259,19 +274,20 @@ class Guard:
                     self._local.discard(name)
                     self._originals.pop(name, None)
             elif name is None or _SENSITIVE.fullmatch(name):
-                if name and name not in self._originals:
+                # After this query, `record` could no longer choose an isolation level.
+                if name and name not in self._originals and not self.is_record:
                     self._originals[name] = self._setting(name)
                 self._local.add(name)
 
     def _check_settings(self) -> None:
         """Rejects a statement that would see a local setting of a transaction that the handler has committed."""
         for name in self._outliving - self._local:
-            if name is None or self._setting(name) != self._originals[name]:
-                self.reject(
+            if name is None or self.is_record or self._setting(name) != self._originals[name]:
+                self.reject_or_warn(
                     f"the transaction-local setting {name or 'of a set_config() call'} would outlive the handler's "
                     "commit, which only releases a savepoint; set it in each transaction, or reset it before committing"
                 )
-            self._outliving.discard(name)  # It has its original value again, and needs no further check.
+            self._outliving.discard(name)  # It has its original value again, or has been reported.
 
     def _setting(self, name: str) -> object:
         assert self._execute

@@ -5,6 +5,7 @@ key, and a retry would repeat it.
 """
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -38,11 +39,12 @@ finders: list[Callable[[], object]] = [current_guard.get]
 
 
 class SqlAlchemyGuard(Guard):
-    def __init__(self, session: Session | None, transaction: Callable[[], object]) -> None:
+    def __init__(self, session: Session | None, transaction: Callable[[], object], is_record: bool = False) -> None:
         """`transaction` is as in `Guard.before`."""
-        super().__init__()
+        super().__init__(is_record)
         self.session, self.transaction = session, transaction
         self.connection: Connection | None = None
+        self.engine: Engine | None = None
         self.watches_pool = True
         """Writes on other connections of the same pool are rejected."""
         self.blocks_pool = False
@@ -57,11 +59,22 @@ class SqlAlchemyGuard(Guard):
 
     def attach(self, connection: Connection) -> None:
         """Starts watching the connection that holds the key. Nested calls can attach several guards to it."""
-        self.connection = connection
+        self.connection, self.engine = connection, connection.engine
         self.watch(connection.connection.driver_connection, lambda sql: connection.exec_driver_sql(sql).first())
         _by_connection[connection] = (*_by_connection.get(connection, ()), self)
         if self.session:
             _by_session.setdefault(self.session, self)
+
+    def attach_at_begin(self, session: Session, cleanup: ExitStack) -> None:
+        """Waits for the session to connect, because `record` may first choose its tenant or isolation level."""
+
+        def attach(_session: Session, _transaction: object, connection: Connection) -> None:
+            if connection is self.connection and not self.driver_connection:
+                self.attach(connection)
+
+        self.engine, self.is_watching = session.get_bind().engine, True
+        event.listen(session, "after_begin", attach)
+        cleanup.callback(event.remove, session, "after_begin", attach)
 
     def detach(self) -> None:
         """Stops watching, and leaves any other guards of the connection in place."""
@@ -90,11 +103,13 @@ class SqlAlchemyGuard(Guard):
 
     def note_routed(self, connection: Connection) -> None:
         """Notes a connection that the session uses."""
+        if self.is_record and not self.connection and self.shares_pool(connection):
+            self.connection = connection  # Its after_begin listeners run before `attach`, and may write.
         if connection is not self.connection:
             _routed[connection] = self
 
     def shares_pool(self, connection: Connection) -> bool:
-        return self.connection is not None and connection.engine.pool is self.connection.engine.pool
+        return self.engine is not None and connection.engine.pool is self.engine.pool
 
 
 def pool_capacity(pool: Pool) -> int | None:
@@ -139,9 +154,9 @@ def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
     if not guard.is_watching:
         raise unsupported(AFTER_THE_END)
     if _routed.get(connection) is guard:
-        guard.reject(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
-    if not guard.yield_to_application(False):
-        guard.reject(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
+        guard.reject_or_warn(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
+    elif not guard.yield_to_application(False):
+        guard.reject_or_warn(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
 
 
 @event.listens_for(Session, "after_begin")
@@ -161,7 +176,8 @@ def _before(connection: Connection, _cursor: object, sql: str, parameters: objec
     elif guard := _guard_for_other(connection):
         if guard.writes_or_locks(sql):
             _reject_write(guard, connection)
-        elif any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
+        # The check at COMMIT is a query, which could fail `record`.
+        elif not guard.is_record and any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
             _has_called.add(connection)
         if guard.route_name and guard.is_watching and guard.shares_pool(connection):
             if pool_capacity(connection.engine.pool):

@@ -38,6 +38,7 @@ class Statement(NamedTuple):
     """The members of `SESSION_LOCKS` and `SESSION_UNLOCKS` that it calls."""
     takes_lock: bool = False
     """It explicitly takes a row, table or advisory lock."""
+    rolls_back: bool = False
 
     def changed_settings(self, parameters: object) -> Iterator[tuple[str | None, bool]]:
         """Yields each name, or None if it is computed, and whether the change can be local to the transaction."""
@@ -129,7 +130,7 @@ def _classify(tokens: list[Operand]) -> Statement:
     if first == "rollback" and "to" in tokens[1:3]:
         return Statement(Kind.ROLLBACK_TO, last)
     if first in ("commit", "end", "rollback", "abort") or tokens[:2] == ["prepare", "transaction"]:
-        return Statement(Kind.END)
+        return Statement(Kind.END, rolls_back=first in ("rollback", "abort"))
     if first in ("savepoint", "release"):
         return Statement(Kind.SAVEPOINT if first == "savepoint" else Kind.RELEASE, last)
     if first in ("set", "reset"):
