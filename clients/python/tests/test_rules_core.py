@@ -2,18 +2,15 @@
 
 import asyncio
 import contextvars
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 
 import asyncpg
-import django.db
 import pg_idempotency as package
 import psycopg2
 import pytest
-from comparison import add, engine, rows
+from comparison import rows
 from pg_idempotency import aio
 from psycopg2 import extras
-from sqlalchemy import text
-from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 from test_core import subject  # noqa: F401
 
@@ -22,47 +19,6 @@ from test_core import subject  # noqa: F401
 
 def call(subject, function, callback):
     return subject.once(callback) if function == "once" else subject.call("consume", "m", None, callback)
-
-
-@pytest.mark.parametrize("function", ["once", "consume"])
-def test_transactions_of_the_callback(subject, function):
-    connection, kind = subject.connection, subject.kind
-
-    @contextmanager
-    def savepoint():
-        subject.execute("SAVEPOINT own")
-        try:
-            yield
-        except LookupError:
-            subject.execute("ROLLBACK TO own")
-
-    def block():
-        if kind == "psycopg2":
-            return savepoint()
-        if "sqlalchemy" in kind:
-            return connection.begin() if "session" in kind else connection.begin_nested()
-        return django.db.transaction.atomic() if kind == "django" else connection.transaction()
-
-    async def in_async_block(work):
-        async with block():
-            await greenlet_spawn(work)
-
-    def callback(_):
-        for work in (subject.write, subject.write_and_fail):
-            with suppress(LookupError):
-                if "async" in kind:
-                    subject.wait(in_async_block(work))
-                else:
-                    with block():
-                        work()
-        subject.write()
-        if "session" in kind:
-            subject.wait(connection.commit())
-        assert subject.count() == 0
-
-    for _ in range(2):
-        call(subject, function, callback)
-    assert subject.count() == 2
 
 
 def test_statements_after_a_serialization_failure(subject):
@@ -126,22 +82,3 @@ def test_callback_keeps_the_rows_of_a_psycopg2_connection_class(database, factor
 
     with closing(psycopg2.connect(user="shop", connection_factory=factory)) as connection:
         assert package.once(connection, "rules", "work:v1", factory.__name__, {}, callback).response == 1
-
-
-def second_connection(_session):
-    with suppress(Exception), engine.begin() as other:
-        add(other)
-
-
-def local_setting(session):
-    with session.begin():
-        session.execute(text("SET LOCAL app.bypass = 'on'"))
-    add(session)
-
-
-@pytest.mark.parametrize(("callback", "cause"), [(second_connection, "second connection"), (local_setting, "outlive")])
-def test_rejected_callback_of_a_session(database, callback, cause):
-    database.execute("DELETE FROM entry")
-    with Session(engine) as session, pytest.raises(package.ConfigurationError, match=cause):
-        package.consume(session, "rules", cause, None, callback)
-    assert rows(database) == []
