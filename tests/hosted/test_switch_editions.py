@@ -1,0 +1,301 @@
+"""The procedures of docs/switch-editions.md, run from the page by tenant, the ordinary owner of the database."""
+
+import re
+import shlex
+
+import pytest
+from docs.procedures import follow, prose, query, steps
+from harness.shell import ROOT
+
+pytestmark = pytest.mark.hosted
+
+[INSTALL] = steps("hosted", "Install")
+[SWITCH] = steps("switch-editions", "Move to the extension")
+[MOVE_BACK] = steps("switch-editions", "Move from the extension")
+REMOVE, REINSTALL = steps("switch-editions", "Remove the extension")
+RELEASES = sorted(path.parent.name for path in ROOT.glob("tests/upgrade/*/hosted.sql"))
+
+APPLICATION = r"\i tests/hosted/lib/application.sql"
+CALLS = r"\i tests/hosted/lib/calls.sql"
+RUNNING = "'s', 'charge:v1', 'running'"
+TOKEN = "md5('t')::uuid"
+NEWER_RECORDS = f"""
+    SELECT configure_operation('sell:v1', '{{"retention": "30 days", "wait_timeout": "2 seconds"}}');
+    SELECT configure_operation('mail:v1', '{{"reconcile": false, "retention": "1 day"}}');
+    SELECT accept_position('s', 'topic', 5), begin_attempt('s', 'charge:v1', 'expired', '1', '1 microsecond');
+    SELECT begin_attempt({RUNNING}, '1', '1 hour', {TOKEN});
+    SELECT checkpoint_attempt({RUNNING}, {TOKEN}, 'authorized', '2', '1 hour');
+    CALL purge_idempotency()"""
+DATA = rf"""
+    SELECT format('SELECT md5(string_agg(t::text, '','' ORDER BY t::text)) FROM %s AS t', name)
+      FROM unnest('{{account, request_result, processed_message, idempotency_record, accepted_message, public.sale,
+          accepted_position, operation_contract, idempotency_attempt_history, idempotency_provider_secret}}'::text[])
+        AS name \gexec
+    BEGIN;
+    SELECT provider_key FROM begin_attempt('é', 'charge:v1', repeat('k', 255), '1');
+    SELECT provider_key FROM reconcile_attempt('s', 'charge:v1', 'expired', 'retry', 'seen', new_provider_key => true);
+    SELECT state, replayed FROM complete_attempt({RUNNING}, {TOKEN}, '3');
+    SELECT purge_idempotency_batch(1);
+    ROLLBACK"""
+INTERFACE = """
+    TABLE idempotency_operations;
+    SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
+     WHERE pronamespace = 'idempotency'::regnamespace AND proname !~ '^idempotency_'"""
+HAS_EXTENSION = "SELECT count(*) = 1 FROM pg_extension WHERE extname = 'idempotency'"
+GRANT = "SELECT grant_idempotency('app', 'use', '{*}')"
+AWAIT_LOCK = "wait_for t sql -c 'SELECT count(*) > 0 FROM pg_locks WHERE NOT granted'"
+
+
+@pytest.fixture
+def owner(sh, start_server):
+    """An empty database on a dedicated server, because tests crash it, or add a tablespace or a subscription."""
+    start_server("wal_level = logical", "allow_in_place_tablespaces = on")
+    administer(sh, "CREATE ROLE tenant LOGIN; CREATE ROLE app LOGIN; CREATE DATABASE shop OWNER tenant")
+    administer(sh, "ALTER ROLE ALL SET search_path = idempotency")
+    sh.env |= {"PGUSER": "tenant", "PGDATABASE": "shop", "DATABASE_URL": "dbname=shop"}
+
+
+@pytest.fixture
+def shop(sh, owner):
+    """An application that uses the SQL edition."""
+    follow(sh, INSTALL)
+    query(sh, f"{APPLICATION}\n{NEWER_RECORDS}")
+
+
+def administer(sh, script):
+    return query(sh, script, PGUSER="postgres")
+
+
+def state(sh):
+    """Returns what the application's retries get, the stored data, and the results of using the open attempts."""
+    return query(sh, CALLS, PGUSER="app"), query(sh, DATA)
+
+
+def dump(sh):
+    return re.sub(r"(?m)^\\(un)?restrict .*", "", follow(sh, "pg_dump -U postgres"))
+
+
+def switch(sh, command=SWITCH):
+    output = follow(sh, f"cd sql/hosted; {command}")
+    assert query(sh, HAS_EXTENSION) == "t"
+    return output
+
+
+def rejection(sh, command=SWITCH, **env):
+    """Returns the error of a switch, which must fail and change nothing."""
+    before = dump(sh)
+    output = follow(sh, f"cd sql/hosted; ! {command}", **env)
+    assert dump(sh) == before and "now contains" not in output
+    return output
+
+
+@pytest.mark.oldest_version
+def test_switch_keeps_the_data(sh, shop):
+    before, interface = state(sh), query(sh, INTERFACE)
+    assert switch(sh) == "Schema idempotency now contains the extension."
+    assert state(sh) == before
+    assert set(interface.splitlines()) <= set(query(sh, INTERFACE).splitlines())
+    assert query(sh, "TABLE idempotency_purge_state; SELECT verify_idempotency()") == ""
+    new_call = "SELECT FROM debit_once(1, 'new', 1); SELECT idempotency_last_table_access()"
+    assert query(sh, new_call, PGUSER="app") == "direct"
+    assert "nothing to switch" in rejection(sh)
+
+
+@pytest.mark.parametrize(
+    "release", [RELEASES[0], *(pytest.param(it, marks=pytest.mark.exhaustive) for it in RELEASES[1:])]
+)
+def test_switch_from_an_earlier_release(sh, owner, release):
+    query(sh, "CREATE SCHEMA idempotency; GRANT USAGE ON SCHEMA idempotency TO app")
+    sh.run('sql -1 -f "tests/upgrade/$1/hosted.sql"', release)
+    query(sh, APPLICATION)
+    replays = query(sh, CALLS)
+    assert f"the SQL edition has version {release}, but" in rejection(sh)
+    follow(sh, INSTALL)
+    query(sh, NEWER_RECORDS)
+    data = query(sh, DATA)
+    switch(sh)
+    assert state(sh) == (replays, data)
+    assert query(sh, "SELECT verify_idempotency()") == ""
+
+
+@pytest.mark.oldest_version
+def test_switch_keeps_privileges_and_storage(sh, shop):
+    administer(sh, """CREATE ROLE "o'; x"; CREATE ROLE backup LOGIN; CREATE ROLE blanket; CREATE ROLE suspended;
+                      CREATE TABLESPACE "fast disk" OWNER tenant LOCATION ''""")
+    query(sh, """
+        SELECT grant_idempotency('"o''; x"', level, '{*}') FROM unnest('{read, support, operate}'::text[]) AS level;
+        SELECT grant_idempotency('suspended', 'use', '{*}');
+        REVOKE USAGE ON SCHEMA idempotency FROM suspended;
+        GRANT USAGE ON SCHEMA idempotency TO backup, blanket;
+        GRANT SELECT ON ALL TABLES IN SCHEMA idempotency, public TO backup;
+        GRANT SELECT (account_id) ON account TO PUBLIC;
+        GRANT INSERT, UPDATE (balance) ON account TO "o'; x" WITH GRANT OPTION;
+        GRANT ALL ON ALL FUNCTIONS IN SCHEMA idempotency TO blanket;
+        GRANT ALL ON idempotency_grant TO blanket;
+        ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO blanket;
+        ALTER INDEX idempotency_record_pkey SET (fillfactor = 70), SET TABLESPACE "fast disk";
+        ALTER TABLE idempotency_record SET TABLESPACE "fast disk", REPLICA IDENTITY FULL,
+            SET (autovacuum_vacuum_scale_factor = 0.1, toast.autovacuum_enabled = off),
+            ALTER response SET COMPRESSION pglz, ALTER response SET STORAGE MAIN,
+            ALTER scope SET STATISTICS 500, ALTER scope SET (n_distinct = -0.5)""")
+    settings = """
+        TABLE idempotency_grant ORDER BY 1, 2;
+        SELECT oid, nspacl FROM pg_namespace WHERE nspname ~ '^idempotency';
+        SELECT c.relname, c.relacl, c.reloptions, c.reltablespace, c.relreplident, t.reloptions
+          FROM pg_class AS c LEFT JOIN pg_class AS t ON t.oid = c.reltoastrelid
+         WHERE c.relname IN ('account', 'idempotency_record', 'idempotency_record_pkey') ORDER BY 1;
+        SELECT attname, attacl, attoptions, attstattarget, attcompression, attstorage FROM pg_attribute
+         WHERE attrelid = 'account'::regclass
+            OR attrelid = 'idempotency_record'::regclass AND attname IN ('scope', 'response') ORDER BY 1"""
+    before = query(sh, settings)
+    switch(sh)
+    assert query(sh, settings) == before
+    assert "COPY idempotency.idempotency_grant" in follow(sh, "pg_dump -U backup")
+    blanket = """SELECT has_table_privilege('blanket', 'idempotency_grant', 'SELECT, INSERT, UPDATE'),
+                        has_function_privilege('blanket', 'forget_scope'::regproc, 'EXECUTE')"""
+    assert query(sh, blanket) == "f|f"
+
+
+@pytest.mark.parametrize("schema", ["public", "Keys; %s"])
+def test_switch_in_a_shared_schema(sh, owner, schema):
+    administer(sh, f'ALTER ROLE ALL SET search_path = "{schema}"')
+    follow(sh, INSTALL.replace("= idempotency", f'= "{schema}"'))
+    query(sh, f"{APPLICATION}\n{NEWER_RECORDS}; CREATE TABLE mine AS SELECT 7 AS n")
+    mine = "SELECT n, relnamespace FROM mine JOIN pg_class ON oid = mine.tableoid"
+    before = state(sh), query(sh, mine)
+    assert "-v schema=NAME" in rejection(sh)
+    switch(sh, SWITCH.replace("=idempotency", f"={shlex.quote(schema)}"))
+    assert (state(sh), query(sh, mine)) == before
+
+
+@pytest.mark.oldest_version
+def test_switch_names_what_it_would_lose(sh, shop):
+    additions = {
+        "view public.rich": "CREATE VIEW public.rich AS TABLE account",
+        "view public.keys": "CREATE MATERIALIZED VIEW public.keys AS SELECT scope FROM idempotency_keys",
+        "holder_id_fkey": "CREATE TABLE public.holder (id bigint REFERENCES account)",
+        "sale.outcome": "ALTER TABLE public.sale ADD outcome idempotency_outcome",
+        "sale.words": "ALTER TABLE public.sale ADD words text[] GENERATED ALWAYS AS (idempotency_words('a')) STORED",
+        "function public.pay()": "CREATE FUNCTION public.pay() RETURNS jsonb RETURN debit_once(1, 'k', 1)",
+        "account.nickname": "ALTER TABLE account ADD nickname text",
+        "account.balance bigint NOT NULL DEFAULT 0": "ALTER TABLE account ALTER balance SET DEFAULT 0",
+        "AS IDENTITY": "ALTER TABLE account ALTER account_id ADD GENERATED BY DEFAULT AS IDENTITY",
+        "balance >= 5": """ALTER TABLE account DROP CONSTRAINT account_balance_check,
+                               ADD CONSTRAINT account_balance_check CHECK (balance >= 5)""",
+        "index idempotency.by_balance": "CREATE INDEX by_balance ON account (balance)",
+        "trigger quiet": """CREATE TRIGGER quiet BEFORE UPDATE ON account
+                                FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()""",
+        "policy own": "CREATE POLICY own ON account USING (account_id = 1)",
+        "row-level security on request_result": "ALTER TABLE request_result ENABLE ROW LEVEL SECURITY",
+        "on account that role app granted": "GRANT SELECT ON account TO app WITH GRANT OPTION",
+    }
+    query(sh, ";".join(additions.values()))
+    query(sh, "GRANT SELECT ON account TO PUBLIC", PGUSER="app")
+    error = rejection(sh)
+    assert [name for name in additions if name not in error] == []
+
+
+def test_switch_rejects_other_roles(sh, shop):
+    for role in "postgres", "app":
+        assert "Connect as tenant." in rejection(sh, PGUSER=role)
+    administer(sh, "ALTER DATABASE shop OWNER TO postgres")
+    administer(sh, re.search(r"GRANT CREATE[^.]*", rejection(sh))[0])
+    switch(sh)
+
+
+def test_switch_rejects_replicated_tables(sh, shop):
+    administer(sh, """
+        CREATE PUBLICATION of_all FOR ALL TABLES;
+        CREATE PUBLICATION of_one FOR TABLE account;
+        CREATE PUBLICATION of_schema FOR TABLES IN SCHEMA idempotency;
+        CREATE PUBLICATION unrelated FOR TABLE public.sale;
+        SELECT format('host=%s dbname=shop user=postgres', :'HOST') AS source \\gset
+        CREATE SUBSCRIPTION incoming CONNECTION :'source' PUBLICATION of_one
+            WITH (enabled = false, create_slot = false, slot_name = NONE)""")
+    assert "by publication of_all, publication of_one, publication of_schema, subscription incoming\n" in rejection(sh)
+    administer(sh, "DROP SUBSCRIPTION incoming; DROP PUBLICATION of_all, of_one, of_schema")
+    switch(sh)
+
+
+def test_switch_copies_a_key_that_commits_while_it_waits(sh, shop):
+    query(sh, "BEGIN; SELECT accept_message('mailer', 'late'); PREPARE TRANSACTION 'late'")
+    query(sh, "ALTER ROLE tenant SET default_transaction_isolation = 'repeatable read'")
+    switch(sh, f""". "$ROOT/tests/harness/assertions.sh"
+                   {SWITCH} &
+                   {AWAIT_LOCK}; sql -c "COMMIT PREPARED 'late'"; wait $!""")
+    assert query(sh, "SELECT accept_message('mailer', 'late')") == "f"
+
+
+@pytest.mark.exhaustive
+def test_switch_gives_up_on_a_busy_table(sh, shop):
+    query(sh, "BEGIN; SELECT accept_message('mailer', 'late'); PREPARE TRANSACTION 'late'")
+    assert "finish any prepared transactions" in rejection(sh)
+
+
+def test_switch_is_interrupted(sh, shop):
+    """An event trigger interrupts the switch while the edition is partly dropped, gone, and already replaced."""
+
+    def interrupt(condition, action):
+        administer(sh, f"""
+            CREATE OR REPLACE FUNCTION public.interrupt() RETURNS event_trigger LANGUAGE plpgsql
+                AS $$ BEGIN IF {condition} THEN PERFORM {action}; END IF; END $$;
+            DROP EVENT TRIGGER IF EXISTS interrupt;
+            CREATE EVENT TRIGGER interrupt ON ddl_command_start EXECUTE FUNCTION public.interrupt()""")
+
+    before = state(sh)
+    last_step = "tg_tag = 'GRANT' AND to_regnamespace('idempotency_switch') IS NULL"
+    for condition in "tg_tag = 'DROP VIEW'", "tg_tag = 'CREATE EXTENSION'", last_step:
+        interrupt(condition, "1 / 0")
+        assert "division by zero" in rejection(sh)
+    interrupt(last_step, "pg_terminate_backend(pg_backend_pid())")
+    assert "terminating connection" in rejection(sh)
+
+    interrupt(last_step, "pg_advisory_xact_lock(1)")
+    query(sh, "BEGIN; SELECT pg_advisory_xact_lock(1); PREPARE TRANSACTION 'pause'")
+    follow(sh, f""". tests/harness/scenario.sh; cd sql/hosted
+                   fails {SWITCH} &
+                   {AWAIT_LOCK}; sql -U postgres -c CHECKPOINT; restart_server immediate; wait $!""")
+    assert (query(sh, HAS_EXTENSION), state(sh)) == ("f", before)
+    query(sh, "ROLLBACK PREPARED 'pause'")
+    switch(sh)
+    assert state(sh) == before
+
+
+@pytest.mark.one_version
+def test_switch_back(sh, shop, major):
+    switch(sh)
+    # The application starts to use two features that the SQL edition lacks.
+    query(sh, """
+        SELECT grant_idempotency('app', 'read', '{s}');
+        SELECT configure_operation(o, '{"keep_request": "digest"}') FROM unnest('{digest:v1, accept:v1}'::text[]) AS o;
+        SELECT run_sql_once('s', 'digest:v1', 'k', '1', 'SELECT 1'), accept_message('s', 'digest', '1');
+        CREATE TABLE public.holder (id bigint REFERENCES account);
+        INSERT INTO public.holder VALUES (1)""")
+    administer(sh, "CREATE DATABASE moved OWNER tenant")
+    follow(sh, INSTALL, PGDATABASE="moved")
+    move = f'cd "$OUT"; OLD=shop NEW=moved\n{MOVE_BACK}'
+    if major < 17:
+        [line] = re.findall(r"delete the line `(.*?)` from both files", prose("switch-editions"))
+        move = "use_conda postgresql=17; " + move.replace("psql", f"sed -i '/^{line}$/d' keys.sql rest.sql && psql")
+    assert "keep_request" in follow(sh, f"{move} || true").partition("ERROR")[2]
+
+    query(sh, "SELECT drop_operation('digest:v1'), drop_operation('accept:v1')")
+    before = state(sh)
+    follow(sh, move)
+    sh.env["PGDATABASE"] = "moved"
+    query(sh, GRANT)
+    assert (query(sh, HAS_EXTENSION), state(sh), query(sh, "TABLE public.holder")) == ("f", before, "1")
+    for call in (
+        "reserve_request('s', 'digest:v1', 'k', '1')",
+        "begin_attempt('s', 'digest:v1', 'k', '1')",
+        "accept_message('s', 'digest', '1')",
+        "accept_messages('s', '{digest}', '{1}')",
+    ):
+        assert sh.run('! sql -v VERBOSITY=sqlstate -c "SELECT $1"', call) == "ERROR:  0A000"
+
+
+def test_switch_off_and_reinstall(sh, shop):
+    switch(sh)
+    before = state(sh)
+    assert query(sh, f"{REMOVE}\n{HAS_EXTENSION};\n{REINSTALL}\n{GRANT}") == "f"
+    assert state(sh) == before
