@@ -1,9 +1,11 @@
-"""docs/reference-recovery.md: reconciling the keys of chosen routes, and moving a route to another operation."""
+"""Procedures for the attempts of routes, from docs/reference-recovery.md and docs/stored-format.md."""
+
+import re
 
 import psycopg
 import pytest
 from faults import expire_leases, value
-from manual import Recipe, blocks
+from manual import Recipe, blocks, section
 from psycopg.types.json import Jsonb
 
 LIST, SETTLE = blocks("reference-recovery.md", "Reconcile chosen keys", "sql")
@@ -91,3 +93,37 @@ def test_no_key_of_a_moved_route_runs_again(database: psycopg.Connection) -> Non
         database.execute(BEGIN, ["app:v1", "/invitations completed", request("/invitations/2")])
     # A key that was not copied is new.
     assert retry(database, "app:v1", "/payments", "completed") == ("acquired", None)
+
+
+def test_a_moved_verdict_without_a_response_stays_gone(database: psycopg.Connection) -> None:
+    send(database, "/notes", "unknown")
+    database.execute("SELECT idempotency.reconcile_attempt('ada', 'http:v1', '/notes unknown', 'completed', 'sent')")
+    for _ in range(2):
+        database.execute(COPY)
+    with pytest.raises(psycopg.Error) as caught:
+        retry(database, "app:v1", "/notes", "unknown")
+    assert caught.value.diag.constraint_name == "idempotency_gone"
+
+
+def test_the_verdict_before_changing_the_secret(database: psycopg.Connection) -> None:
+    [verdict] = re.findall(r"did nothing.*?verdict `(\w+)`", section("stored-format.md", "Changing the secret"))
+    for ending in "unknown", "crashed":
+        send(database, "/notes", ending, key=ending)
+        expire_leases(database)
+        database.execute("SELECT idempotency.reconcile_attempt('ada', 'http:v1', %s, %s, 'unsent')", [ending, verdict])
+    assert value(database, "SELECT count(completed_at) FROM idempotency.idempotency_record") == 2
+
+
+def test_a_staging_copy_runs_no_inherited_attempt(database: psycopg.Connection) -> None:
+    database.execute("""SELECT idempotency.configure_operation('http:v1', '{"repeatable": true}')""")
+    for ending in ENDINGS:
+        send(database, "/payments", ending)
+    token = database.execute(BEGIN, ["http:v1", "released", request("/payments")]).fetchone().token
+    database.execute("SELECT idempotency.release_attempt('ada', 'http:v1', 'released', %s)", [token])
+    expire_leases(database)
+    claim = "SELECT count(*) FROM idempotency.claim_stale_attempts(10, 'http:v1') WHERE state = 'acquired'"
+    with database.transaction(force_rollback=True):
+        assert value(database, claim) == 2
+    database.execute(blocks("reference-recovery.md", "Templates and seeded images", "sql")[-1])
+    assert value(database, claim) == 0
+    assert retry(database, "http:v1", "/payments", "completed") == ("completed", 201)
