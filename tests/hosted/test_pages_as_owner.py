@@ -1,19 +1,17 @@
-"""An ordinary owner of a database can follow the manual's first steps."""
+"""An ordinary owner of a database can follow the manual's first steps, and its procedures for the tables."""
 
 import re
 
 import pytest
-from docs.pages import chapter_of, judge, session
+from docs.pages import judge, session
+from docs.procedures import follow, prose, query, steps
 from harness.shell import ROOT
 
 pytestmark = pytest.mark.hosted
 
 QUICK_START = "sql-quick-start/sql-quick-start"
-INSTALL, UNINSTALL = ("\n".join(chapter_of(ROOT, f"hosted/{name}")[1][0].lines) for name in ("install", "uninstall"))
-
-
-def follow(sh, command):
-    sh.run(f"PATH=$CLIENT_BIN:$PATH; {command}")
+[INSTALL] = steps("hosted", "Install")
+[UNINSTALL] = steps("hosted", "Uninstall")
 
 
 @pytest.mark.parametrize("is_extension", [True, False])
@@ -36,3 +34,21 @@ def test_uninstall(sh, tenant):
     assert tenant("-c", "SELECT idempotency.accept_message('s', 'm')") == "t"
     follow(sh, UNINSTALL)
     assert tenant("-c", objects) == before
+
+
+def test_stop_using_lz4(sh, edition):
+    [clause] = re.findall(r"To stop using lz4.*?(SET COMPRESSION \w+)", prose("reference-views"))
+    script = f"""ALTER TABLE idempotency_record ALTER COLUMN response {clause};
+                 SELECT FROM run_sql_once('s', 'a:v1', 'k', to_jsonb(repeat('x', 20000)), 'SELECT $1');
+                 SELECT pg_column_compression(response) FROM idempotency_record"""
+    assert query(sh, script) == "pglz"
+
+
+def test_empty_the_tables(sh, edition):
+    calls = """INSERT INTO account VALUES (1, 10);
+               SELECT debit_once(1, 'k', 1), consume_once('s', md5('m')::uuid, 1, 1);
+               SELECT accept_message('s', 'm'), accept_position('s', 'log', 1);
+               SELECT state FROM begin_attempt('s', 'a:v1', 'k', '1')"""
+    first = query(sh, calls)
+    query(sh, *steps("drivers", "Tests that empty all tables"))
+    assert query(sh, calls) == first
