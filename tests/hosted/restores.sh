@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# After each kind of restore, in both editions, only grant_idempotency() gives access, and the manual's steps make the
-# application work again.
+# After a restore that omits or adds privileges, only grant_idempotency() gives access, in both editions. PUBLIC gets
+# USAGE on the schema, so that the functions must reject the other roles. life/test_restore.py runs the manual's steps.
 # SQLSTATE 42501 is insufficient_privilege.
 # Commands run as tenant, the owner of the database, unless they name another role.
 . tests/hosted/lib/checks.sh
 PGOPTIONS+=' -c client_min_messages=warning'
-run -U postgres -c 'CREATE ROLE heir LOGIN' -c 'CREATE ROLE analyst LOGIN IN ROLE pg_read_all_data'
+run -U postgres -c 'CREATE ROLE analyst LOGIN IN ROLE pg_read_all_data'
 
-# empty_database OWNER: replaces the database restored, and makes it the default.
+# empty_database: replaces the database restored, and makes it the default.
 empty_database() {
-    run -U postgres -d postgres -c 'DROP DATABASE IF EXISTS restored' -c "CREATE DATABASE restored OWNER $1 TEMPLATE template0"
+    run -U postgres -d postgres -c 'DROP DATABASE IF EXISTS restored' -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
     export PGDATABASE=restored
 }
 restore() { "$CLUSTER_BIN/pg_restore" --exit-on-error -d restored "$@" "$WORK/dump"; }
@@ -17,8 +17,6 @@ grant_levels() {
     run -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
     grant app use operator read
 }
-# Edits a plain dump, so that tenant owns the extension although a superuser restores it.
-keep_owner() { sed 's/^CREATE EXTENSION IF NOT EXISTS idempotency .*/SET ROLE tenant; & RESET ROLE;/'; }
 DEBIT="SELECT debit_once(1, 'k', 100)"
 
 # operator has at most the level read, and analyst has no level, so neither may make any of these calls.
@@ -29,14 +27,13 @@ others_are_rejected() {
             "SELECT forget_scope('1')" "SELECT run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1')")"
     done
 }
-# works_with_owner OWNER: checks the final state of the restored database.
-works_with_owner() {
+check_restored() {
     check "$route: a retry is replayed" t "$(run -U app -c "SELECT replayed FROM debit_request(1, 'k', 100)")"
     check "$route: level read has the views, without requests" 'request_key=k request= records=1' \
         "$(named run -U operator -c 'SELECT request_key, request FROM idempotency_keys' -c 'TABLE idempotency_purge_progress' \
             -c 'SELECT records FROM idempotency_estimate')"
-    check "$route: $1 owns the tables, and finds no problem" "$1" \
-        "$(run -U "$1" -c "SELECT verify_idempotency(); SELECT relowner::regrole FROM pg_class WHERE oid = 'account'::regclass")"
+    check "$route: tenant owns the tables, and finds no problem" tenant \
+        "$(run -c "SELECT verify_idempotency(); SELECT relowner::regrole FROM pg_class WHERE oid = 'account'::regclass")"
     others_are_rejected
 }
 
@@ -48,31 +45,31 @@ for edition in sql extension; do
     "$CLUSTER_BIN/pg_dump" -Fc -f "$WORK/dump"
 
     route="$edition, without privileges"
-    empty_database tenant
+    empty_database
     restore --no-owner --no-privileges
     run -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
     others_are_rejected
     run -c 'SELECT idempotency_sync_grants()'
     # The extension stores access levels in a table. The SQL edition stores them as privileges, which were omitted.
     if [ $edition = sql ]; then grant_levels; fi
-    works_with_owner tenant
+    check_restored
 
     route="$edition, a schema dump as by Rails"
-    empty_database tenant
+    empty_database
     dump -d "$edition" --schema-only --no-privileges --no-owner | run
     run -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC' -c 'INSERT INTO account VALUES (1, 1000)' -c "$DEBIT"
     others_are_rejected
     grant_levels
-    works_with_owner tenant
+    check_restored
 
     route="$edition, under default privileges"
-    empty_database tenant
+    empty_database
     run -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO operator, analyst'
     restore
     others_are_rejected
     check "$route: app keeps its access" '{"balance": 900}' "$(run -U app -c "$DEBIT")"
     grant_levels
-    works_with_owner tenant
+    check_restored
 
     for grantee in 'operator, analyst' PUBLIC; do
         route="$edition, all functions granted to $grantee"
@@ -81,25 +78,4 @@ for edition in sql extension; do
         check "$route: app can debit, but not erase" '{"balance": 900} ERROR:  42501' \
             "$(until_error -U app -c "$DEBIT" -c "SELECT forget_scope('1')")"
     done
-
-    route="$edition, another owner"
-    empty_database heir
-    "$CLUSTER_BIN/pg_restore" -l "$WORK/dump" >"$WORK/list"
-    # Omits the privileges on the extension's routines and views, which idempotency_sync_grants() grants again.
-    if [ $edition = extension ]; then sed -i -E '/ ACL idempotency (FUNCTION|PROCEDURE|TABLE idempotency_)/d' "$WORK/list"; fi
-    restore -U heir --no-owner -L "$WORK/list"
-    run -U heir -c 'SELECT idempotency_sync_grants()'
-    works_with_owner heir
-
-    route="$edition, a plain dump restored by a superuser"
-    empty_database tenant
-    dump -d "$edition" | keep_owner | run -U postgres
-    works_with_owner tenant
-
-    route="$edition, pg_dumpall"
-    "$CLUSTER_BIN/pg_dumpall" -U postgres --exclude-database='sql|extension|hosted|test|template1' >"$WORK/all.sql"
-    run -U postgres -d postgres -c 'DROP DATABASE restored'
-    # Omits CREATE ROLE, because the roles still exist in this cluster.
-    grep -v '^CREATE ROLE ' "$WORK/all.sql" | keep_owner | run -U postgres -d postgres
-    works_with_owner tenant
 done

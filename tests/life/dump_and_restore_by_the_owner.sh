@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# A database owner who is not a superuser installs, uses, dumps and restores the extension. This covers plain-text,
-# custom-format and two-step parallel restores. Grants, contracts and records are restored, every retry is a replay, and
-# no effect runs again.
+# A database owner who is not a superuser installs, uses, dumps and restores the extension. This covers plain-text
+# and custom-format dumps. Grants, contracts and records are restored, every retry is a replay, and no effect runs again.
 . tests/harness/scenario.sh
 run -c 'CREATE ROLE bank_owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE clerk LOGIN; CREATE ROLE dropped'
 as_owner() { PGUSER=bank_owner "$@"; }
@@ -97,18 +96,6 @@ check_restored_database
 
 new_database custom bank_owner
 as_owner restore
-check_restored_database
-
-# pg_restore does not know about foreign keys between an extension's tables, so a parallel restore may load a record
-# before its account. Restore in two steps instead, leaving the tables that reference account for the second.
-new_database parallel bank_owner
-second_step=' (TABLE DATA bank (request_result|processed_message)|ACL|MATERIALIZED VIEW DATA|EVENT TRIGGER) '
-"$CLIENT_BIN/pg_restore" -l "$WORK/custom.dump" >"$WORK/list"
-grep -vE "$second_step" "$WORK/list" >"$WORK/first.list"
-grep -E "$second_step" "$WORK/list" >"$WORK/second.list"
-check 'the second step has both tables that reference account' 2 "$(matching -c 'TABLE DATA' "$WORK/second.list")"
-as_owner restore -j4 -L "$WORK/first.list"
-as_owner restore -j4 -L "$WORK/second.list"
 check_restored_database
 
 # A superuser must restore with --role set to the owner, because an extension belongs to the role that creates it, and

@@ -5,12 +5,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from docs.pages import read
+from docs.procedures import prose, steps
 from harness.shell import ROOT, Shell
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
-PAGE = read(ROOT / "docs/backup.md")
 PREPARE = "Create the extension as its owner"
 ONE_ROLE = "If one role owns everything"
 CREATE_DATABASE = "createdb -T template0 -O shop_owner restored"
@@ -39,9 +38,7 @@ PRIVILEGES = """
 
 def commands(heading: str, index: int = 0) -> str:
     """Returns a code block under a heading of the page, by default the first."""
-    [start] = [line for line, text in PAGE.headings if text == heading]
-    block = [block for blocks in PAGE.chapters.values() for block in blocks if block.line > start][index]
-    return "\n".join(block.lines)
+    return steps("backup", heading)[index]
 
 
 @dataclass
@@ -49,6 +46,7 @@ class Shop:
     """A server with the page's roles. Commands run in a directory for the page's files."""
 
     sh: Shell
+    privileges: str = ""
 
     def run(self, code: str) -> str:
         return self.sh.run(f'cd "$OUT"; PATH=$CLIENT_BIN:$PATH\n{code}')
@@ -66,6 +64,7 @@ class Shop:
         self.run("createdb -T template0 -O shop_owner shop")
         for statement in "CREATE SCHEMA idempotency", edition, CONTENTS:
             assert "ERROR" not in self.query("shop_owner", statement, "shop")
+        self.privileges = self.query("postgres", PRIVILEGES, "shop")
         self.follow("Back up")
 
     def restore_plainly(self) -> str:
@@ -76,7 +75,7 @@ class Shop:
 
     def check(self, owner: str = "shop_owner") -> None:
         """The restored database has the original's privileges and records, and its owner controls access."""
-        original = self.query("postgres", PRIVILEGES, "shop").replace("shop_owner", owner)
+        original = self.privileges.replace("shop_owner", owner)
         assert set(self.query("postgres", PRIVILEGES).splitlines()) == set(original.splitlines())
         assert self.query("webapp", RETRIES) == '{"balance": 900}|'
         assert self.query("jobs", "SELECT balance FROM account WHERE account_id = 1") == "950"
@@ -109,25 +108,26 @@ def with_role(shop: Shop) -> None:
     shop.follow(ONE_ROLE)
 
 
-def without_roles(shop: Shop) -> None:
-    shop.run("sql -c 'DROP ROLE new_owner'")
-    shop.run(commands("Restore"))
-    assert shop.query("new_owner", "SELECT 1", "shop") == "1"
-    by_superuser(shop)
-
-
 def with_repair(shop: Shop) -> None:
     assert "permission denied for function" in shop.restore_plainly()
     assert "permission denied for function" in shop.query("webapp", RETRIES)
     shop.follow("Repair a plain restore")
 
 
-@pytest.mark.parametrize("restore", [without_roles, in_parallel, with_role, by_owner, with_repair])
+@pytest.mark.parametrize("restore", [in_parallel, with_role, by_owner, with_repair])
 def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
     shop.create(EXTENSION)
     restore(shop)
     shop.check()
     shop.follow("Finish the restore")
+
+
+def test_restore_on_a_new_server(shop: Shop, start_server: Callable[..., None]) -> None:
+    shop.create(EXTENSION)
+    start_server()
+    shop.run(commands("Restore"))
+    shop.follow(PREPARE, "Load the dump", "Finish the restore")
+    shop.check()
 
 
 @pytest.mark.parametrize("restore", [by_superuser, by_owner, with_repair])
@@ -155,12 +155,12 @@ def test_restore_of_a_look_alike(shop: Shop) -> None:
 def test_restore_after_a_change_of_owner(shop: Shop) -> None:
     shop.create(EXTENSION)
     by_superuser(shop)
-    change = "REASSIGN OWNED BY shop_owner TO new_owner; SELECT idempotency_set_owner('new_owner')"
+    change = steps("reference-permissions", "Change the owner")[0].replace("old_owner", "shop_owner")
     assert shop.query("postgres", change) == ""
     # As docs/reference-permissions.md warns, the old owner's other database is transferred too.
     assert shop.query("postgres", "SELECT datdba::regrole FROM pg_database WHERE datname = 'shop'") == "new_owner"
     shop.dump_the_restored_database()
-    shop.run("createdb -T template0 -O new_owner restored; pg_restore -U new_owner -d restored -1 shop.dump")
+    shop.run(commands(ONE_ROLE).replace("shop_owner", "new_owner"))
     shop.check("new_owner")
 
 
@@ -181,13 +181,38 @@ def test_restore_as_a_new_owner(shop: Shop, edition: str, block: int) -> None:
 
 
 @pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
-def test_restore_of_a_backup_by_the_owner(shop: Shop, edition: str) -> None:
+def test_restore_without_a_superuser(shop: Shop, start_server: Callable[..., None], edition: str) -> None:
+    """The new server has only an administrator like that of a managed service."""
     shop.create(edition)
-    options = re.findall(r"add `(--[\w-]+)` to `pg_dumpall`", (ROOT / "docs/backup.md").read_text())
-    shop.run("PGUSER=shop_owner\n" + commands("Back up").replace("pg_dumpall", " ".join(["pg_dumpall", *options])))
-    assert "CREATE ROLE webapp" in shop.run("cat roles.sql")
-    by_owner(shop)
+    shop.run("sql -c 'CREATE ROLE worker LOGIN IN ROLE webapp' -c 'ALTER ROLE shop_owner CREATEDB'")
+    [option] = re.findall(r"add `(--[\w-]+)` to `pg_dumpall`", prose("backup"))
+    shop.run("PGUSER=shop_owner\n" + commands("Back up").replace("pg_dumpall", f"pg_dumpall {option}"))
+    start_server()
+    shop.run("sql -c 'CREATE ROLE administrator LOGIN CREATEROLE CREATEDB'")
+    shop.run(f"PGUSER=administrator\n{commands('Restore', 1)}\nPGUSER=shop_owner\n{commands(ONE_ROLE)}")
+    shop.follow("Finish the restore")
+    assert shop.query("worker", RETRIES) == '{"balance": 900}|'
     shop.check()
+
+
+@pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
+def test_restore_of_a_whole_server(shop: Shop, start_server: Callable[..., None], edition: str) -> None:
+    shop.create(edition)
+    shop.run("sql -c 'ALTER DATABASE shop RENAME TO restored'; pg_dumpall -f all.sql")
+    start_server()
+    shop.run("psql -X -f all.sql")
+    if edition == EXTENSION:
+        shop.follow("Repair a plain restore")
+    shop.check()
+
+
+@pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
+def test_restore_of_a_schema_without_privileges(shop: Shop, edition: str) -> None:
+    """Rails makes such a dump. Repeating the grants is enough, although the role also lacks USAGE on the schema."""
+    shop.create(edition)
+    shop.run(f"{CREATE_DATABASE}; pg_restore -U shop_owner -d restored -1 --schema-only -x shop.dump")
+    shop.query("shop_owner", "SELECT grant_idempotency('webapp', 'use', '{*}')")
+    assert shop.query("webapp", "SELECT accept_message('s', 'm')") == "t"
 
 
 def test_restore_of_the_sql_edition(shop: Shop) -> None:
