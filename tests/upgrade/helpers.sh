@@ -74,8 +74,10 @@ update_steps() {
 }
 # sync_grants [PSQL_ARGUMENT...]
 sync_grants() { sql "$@" -c 'SELECT idempotency_sync_grants()' >/dev/null; }
-# update_and_sync DATABASE: updates as the manual describes.
-update_and_sync() { sync_grants -d "$1" -1 -c "SET LOCAL lock_timeout = '30s'" -c "$UPDATE"; }
+# update_and_sync DATABASE: runs the transaction of docs/upgrade.md, in the schema public and with a longer timeout.
+update_and_sync() {
+    sed -n '/^BEGIN;/,/^COMMIT;/p' docs/upgrade.md | grep . | sed "s/ idempotency\./ /; s/'5s'/'30s'/" | sql -d "$1" >/dev/null
+}
 
 # ---- checks ----
 
