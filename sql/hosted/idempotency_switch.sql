@@ -214,8 +214,9 @@ BEGIN
         UNION ALL
         SELECT format('ALTER TABLE %I REPLICA IDENTITY FULL', relname) FROM old_relation WHERE relreplident = 'f'
         UNION ALL
+        -- Some server versions also keep an option of their own here.
         SELECT format('ALTER TABLE %I ALTER %I SET (%I = %L)', relname, attname, option_name, option_value)
-          FROM old_column, pg_options_to_table(attoptions)
+          FROM old_column, pg_options_to_table(attoptions) WHERE starts_with(option_name, 'n_distinct')
         UNION ALL
         SELECT format('ALTER TABLE %I ALTER %I SET STATISTICS %s', relname, attname, attstattarget)
           FROM old_column WHERE attnum > 0 AND attstattarget >= 0

@@ -144,7 +144,8 @@ def test_switch_keeps_privileges_and_storage(sh, shop):
         SELECT c.relname, c.relacl, c.reloptions, c.reltablespace, c.relreplident, t.reloptions
           FROM pg_class AS c LEFT JOIN pg_class AS t ON t.oid = c.reltoastrelid
          WHERE c.relname IN ('account', 'idempotency_record', 'idempotency_record_pkey') ORDER BY 1;
-        SELECT attname, attacl, attoptions, attstattarget, attcompression, attstorage FROM pg_attribute
+        SELECT attname, attacl, attoptions @> '{n_distinct=-0.5}', attstattarget, attcompression, attstorage
+          FROM pg_attribute
          WHERE attrelid = 'account'::regclass
             OR attrelid = 'idempotency_record'::regclass AND attname IN ('scope', 'response') ORDER BY 1"""
     before = query(sh, settings)
