@@ -102,7 +102,7 @@ def test_switch_keeps_the_data(sh, shop):
 
 
 @pytest.mark.parametrize(
-    "release", [RELEASES[0], *(pytest.param(it, marks=pytest.mark.exhaustive) for it in RELEASES[1:])]
+    "release", [it if it == "0.2.0" else pytest.param(it, marks=pytest.mark.exhaustive) for it in RELEASES]
 )
 def test_switch_from_an_earlier_release(sh, owner, release):
     query(sh, "CREATE SCHEMA idempotency; GRANT USAGE ON SCHEMA idempotency TO app")
