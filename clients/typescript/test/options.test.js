@@ -15,7 +15,7 @@ const post = (key, body = '{}') =>
   new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': key }, body });
 
 const api = Object.assign({}, ...['', '/fetch', '/http', '/testing'].map((entry) => require(`pg-idempotency${entry}`)));
-const { warned } = require('../dist/core/option-rules.js');
+const { warned } = require('../dist/support/warnings.js');
 
 const [OK, WARN, REJECT] = ['accepted', 'warned', 'rejected'];
 

@@ -1,6 +1,6 @@
 // The recovery job, which reconciles an operation's unknown attempts.
 import type { ClientBase } from 'pg';
-import { rejectGenerator } from '../core/callback.js';
+import { runCallback } from '../core/callback.js';
 import { essential, FUNCTION, lenient, numeric, readOptions, readValue, type Rules } from '../core/option-rules.js';
 import { SCHEMA_ONLY } from '../core/options.js';
 import { Result } from '../core/result.js';
@@ -168,7 +168,7 @@ export async function recoverAttempts<Tx = ClientBase>(
       const key = new Key(schema, last.scope as string, operation, last.key as string);
       if (Number(last.age) < olderThanMs) counts.tooRecent++;
       else if (isTrue(last.needs_decision) && (await isTaken(driver, key))) counts.raced++;
-      else counts[await recover(driver, key, last, decide, attemptTimeoutMs, log)]++;
+      else counts[await recover(database, key, last, decide, attemptTimeoutMs, log)]++;
     }
     if (page.length < PAGE_SIZE) return counts;
   }
@@ -185,7 +185,7 @@ async function isTaken<Tx>(driver: Driver<Tx>, key: Key): Promise<boolean> {
  * increment. Throws only errors that would also affect the other keys.
  */
 async function recover<Tx>(
-  driver: Driver<Tx>,
+  database: Database<Tx>,
   key: Key,
   row: Row,
   decide: (attempt: UnsettledAttempt) => Verdict<Tx> | PromiseLike<Verdict<Tx>>,
@@ -209,7 +209,7 @@ async function recover<Tx>(
     const args = [text(verdict), text('recover_attempts'), ...stored];
     const call = key.call('reconcile_attempt', REPLAYED, ...args, ['uuid', row.token as string | null]);
     step = 'verdict';
-    return await driver.transaction(async (tx, query) => {
+    return await toDriver(database).transaction(async (tx, query) => {
       // A worker that hangs in `record` holds the key's lock, and must not delay the later keys of other workers.
       const lockTimeout = column((await query(LOCK_TIMEOUT, []))[0], 'setting') as string;
       await query(SET_LOCK_TIMEOUT, ['1s']);
@@ -217,7 +217,7 @@ async function recover<Tx>(
       if (record) {
         await query(SET_LOCK_TIMEOUT, [lockTimeout]);
         step = 'record';
-        rejectGenerator(await record(tx));
+        await runCallback(database, 'record', () => record(tx));
         await query('SELECT 1', []); // If `record` has caught an error, another library's COMMIT may hide the rollback.
       }
       return COUNTS[verdict];

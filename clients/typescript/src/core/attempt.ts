@@ -1,7 +1,7 @@
 // Work outside the database: calls to a provider.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
-import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
+import { type Database, isInOpenTransaction, toDriver } from '../database/driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -12,7 +12,7 @@ import {
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
-import { rejectGenerator } from './callback.js';
+import { rejectGenerator, runCallback } from './callback.js';
 import { track, untrack } from './drain.js';
 import { Lease, LEASE_MS } from './lease.js';
 import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
@@ -42,7 +42,7 @@ export interface Attempt<R> {
 export interface AttemptOptions<T, Tx> extends Options {
   /**
    * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, the transaction
-   * runs again on another one from the pool, so write only to `tx`.
+   * runs again on another one from the pool, so run every query on `tx`.
    */
   record?: (tx: Tx, response: T) => unknown;
   /**
@@ -132,7 +132,7 @@ export async function attempt<R, T, Tx = ClientBase>(
     });
     lease.start(/* keepsProcessAlive */ true);
     const call = async () => fn(current);
-    return await perform(driver, owner, () => call().finally(() => lease.stop()), options);
+    return await perform(database, owner, () => call().finally(() => lease.stop()), options);
   } finally {
     untrack(owner);
   }
@@ -140,7 +140,7 @@ export async function attempt<R, T, Tx = ClientBase>(
 
 /** Calls the provider, and ends the attempt with its result or its failure. */
 async function perform<T, Tx>(
-  driver: Driver<Tx>,
+  database: Database<Tx>,
   owner: Ownership,
   call: () => Promise<T | Result<T>>,
   options: AttemptOptions<T, Tx>,
@@ -148,7 +148,7 @@ async function perform<T, Tx>(
   let result: Result<T> | undefined;
   try {
     result = toResult<T>(rejectGenerator(await call()));
-    return await complete(driver, owner, result, options);
+    return await complete(database, owner, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.
     const note = error instanceof Error ? error.name : 'Error';
@@ -171,7 +171,7 @@ const notStored = (what: string, cause: unknown) => new ResponseNotStoredError(`
 
 /** Runs `record` and stores the result in one transaction, on a new connection if the first one is lost. */
 async function complete<T, Tx>(
-  driver: Driver<Tx>,
+  database: Database<Tx>,
   owner: Ownership,
   result: Result<T>,
   { record, leaseMs = LEASE_MS }: AttemptOptions<T, Tx>,
@@ -190,11 +190,13 @@ async function complete<T, Tx>(
       if (await owner.failIfTransient(result.httpStatus)) {
         throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
       }
-      return await driver.transaction(async (tx, query) => {
+      return await toDriver(database).transaction(async (tx, query) => {
         // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
         const hasEnded = tries > 0 && isFinished(await renewal.run(query));
         try {
-          if (!result.refused && !hasEnded) rejectGenerator(await record?.(tx, result.response));
+          if (record && !result.refused && !hasEnded) {
+            await runCallback(database, 'record', () => record(tx, result.response));
+          }
         } catch (error) {
           throw (recordError = error);
         }

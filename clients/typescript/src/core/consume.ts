@@ -36,7 +36,7 @@ export async function consume<Tx = ClientBase>(
       if (durableReplays) await last(AWAIT_DURABILITY, []);
       return false;
     }
-    await runCallback(database, fn, tx);
+    await runCallback(database, 'consume()', () => fn(tx));
     // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
     // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
     if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();

@@ -41,7 +41,8 @@ export async function once<T, Tx = ClientBase>(
   const record = new Key(schema, scope, operation, key);
   return keyedTransaction(database, record.reserve(request, waitTimeoutMs), async (tx, last, row) => {
     if (row.state === 'acquired') {
-      return toOutcome<T>(await record.finish(toResult(await runCallback(database, fn, tx)), OUTCOME).run(last));
+      const result = await runCallback(database, 'once()', () => fn(tx));
+      return toOutcome<T>(await record.finish(toResult(result), OUTCOME).run(last));
     }
     if (durableReplays) await last(AWAIT_DURABILITY, []);
     return toOutcome<T>(row);

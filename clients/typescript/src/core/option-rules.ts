@@ -4,7 +4,7 @@
 import { ConfigurationError } from '../database/errors.js';
 import { DEFAULT_SCHEMA } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
-import { warn } from '../support/warnings.js';
+import { warnOnce } from '../support/warnings.js';
 
 export const INVALID = Symbol('INVALID');
 
@@ -133,12 +133,5 @@ function isMisspelling(name: string, known: string): boolean {
   return isSwap || sameAfter(1, 1) || sameAfter(1, 0) || sameAfter(0, 1);
 }
 
-/** The warnings that this process has given. */
-export const warned = new Set<string>();
-
 /** Warns once per process about an option. It is a process warning, because `log` may not be usable yet. */
-export function warnOfOption(problem: string): void {
-  if (warned.has(problem)) return;
-  warned.add(problem);
-  warn(withEntry(problem, 'an-option-is-rejected'));
-}
+export const warnOfOption = (problem: string): void => warnOnce(withEntry(problem, 'an-option-is-rejected'));

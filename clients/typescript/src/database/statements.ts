@@ -1,5 +1,5 @@
 // The statements that the package sends.
-import { warn } from '../support/warnings.js';
+import { warnOnce } from '../support/warnings.js';
 import type { Step } from './batch.js';
 import { Columns, type Row } from './columns.js';
 import type { Query } from './connection.js';
@@ -25,15 +25,12 @@ export const interval = (ms?: number | null): Argument => ['interval', ms == nul
 export const integer = (value: number): Argument => ['integer', String(value)];
 export const jsonb = (value: unknown): Argument => ['jsonb', JSON.stringify(value ?? null, toJsonMember)];
 
-let hasWarnedOfCollection = false;
-
 /** The replacer for JSON.stringify. Converts a bigint to a string, and warns once about a Map or Set. */
 function toJsonMember(_name: string, member: unknown): unknown {
   if (typeof member === 'bigint') return String(member);
   // Converting them would turn the retries of stored requests into mismatches.
-  if (!hasWarnedOfCollection && (member instanceof Map || member instanceof Set)) {
-    hasWarnedOfCollection = true;
-    warn(
+  if (member instanceof Map || member instanceof Set) {
+    warnOnce(
       'a Map or Set in a request, message or response is stored as {}, so its content is neither compared nor replayed; ' +
         'convert it to an object or array, which changes the request of keys that are already stored',
     );

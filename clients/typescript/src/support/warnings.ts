@@ -10,6 +10,16 @@ export function warn(message: string, log?: Log, options?: ErrorOptions): void {
   else process.emitWarning(warning);
 }
 
+/** The warnings that this process has given. */
+export const warned = new Set<string>();
+
+/** Warns once per process. The message is remembered, so it must not contain a request's data. */
+export function warnOnce(message: string, log?: Log): void {
+  if (warned.has(message)) return;
+  warned.add(message);
+  warn(message, log);
+}
+
 /** A JSON string in ASCII, which cannot start another line or control a terminal. */
 const quote = (value: unknown): string =>
   JSON.stringify(String(value)).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);

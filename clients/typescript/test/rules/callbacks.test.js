@@ -1,11 +1,13 @@
-// The transactions of a callback of once() or consume().
+// What services.test.js does not vary: a callback's database object, nested calls, and late queries.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
-import { consume, once } from 'pg-idempotency';
+import { attempt, consume, once } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
-import { atEnd, insert, items } from '../support/database.js';
+import { atEnd, insert, items, newPool, until } from '../support/database.js';
+import { assertWarning, collectWarnings } from '../support/warnings.js';
+import { PLACES } from './places.js';
 import { gate, ignore, pool, route, wrapper } from './support.js';
 
 const client = await pool.connect();
@@ -34,7 +36,6 @@ async function checkOrm(database, customer, rows, choose = (tx) => tx) {
 }
 
 for (const [name, [database, choose]] of Object.entries({
-  "a pool's client": [pool],
   "the application's client": [client],
   "the application's own reference to its client": [client, () => client],
 })) {
@@ -114,4 +115,50 @@ test('consume() does not acknowledge a message whose transaction a custom driver
     consume(driver, randomUUID(), 'm', null, (tx) => tx.query('ROLLBACK')),
     REJECTED,
   );
+});
+
+for (const where of ['once', 'consume', 'record', 'recovery']) {
+  test(`${where}: a second connection is reported while Drizzle waits for it`, async (t) => {
+    const warnings = collectWarnings(t);
+    const small = newPool({ max: 2 });
+    const db = drizzle(small);
+    const deliver = await PLACES[where](fromDrizzle(db), randomUUID(), () => db.execute('SELECT 1'));
+    const occupied = await small.connect();
+    const delivered = deliver();
+    await until(() => small.waitingCount && !small.idleCount);
+    const whileWaiting = [...warnings];
+    occupied.release();
+    await delivered;
+    assertWarning(whileWaiting, /second connection/);
+  });
+
+  test(`${where}: the pool is not watched after the callback has ended`, async (t) => {
+    const warnings = collectWarnings(t);
+    const [customer, ended] = [randomUUID(), gate()];
+    let late;
+    const deliver = await PLACES[where](pool, customer, () => {
+      late = ended.then(() => pool.query(insert(customer, 'a')));
+    });
+    await deliver();
+    ended.open();
+    await late;
+    assert.deepEqual([await items(customer), warnings], [['a'], []]);
+  });
+}
+
+test('a listener that writes the warning to the database is not taken for the callback', async (t) => {
+  collectWarnings(t);
+  const customer = randomUUID();
+  let logged;
+  process.emitWarning.mock.mockImplementation(() => (logged = pool.query(insert(customer, 'log'))));
+  await consume(pool, customer, 'm', null, () => pool.query('SELECT 1').then(() => logged));
+  assert.deepEqual(await items(customer), ['log']);
+});
+
+test("the record of an attempt on a separate pool cannot write on the enclosing callback's pool", async () => {
+  const customer = randomUUID();
+  const record = () => pool.query(insert(customer));
+  const charge = () => attempt(newPool(), customer, 'charge:v1', 'k', {}, () => 'paid', { record });
+  await assert.rejects(consume(pool, customer, 'm', null, charge), /wrote on another connection/);
+  assert.deepEqual(await items(customer), []);
 });

@@ -1,11 +1,12 @@
 // Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
 import type { ClientBase, Pool } from 'pg';
+import { warnOnce } from '../../support/warnings.js';
 import type { Step, StepResult } from '../batch.js';
 import type { Row } from '../columns.js';
 import { isPool, type Query } from '../connection.js';
 import { sharedClient } from './client.js';
 import { tolerate } from './late-queries.js';
-import { prepareWatching, watched } from './other-connections.js';
+import { currentWatcher, prepareWatching, unwatched, watched } from './other-connections.js';
 import { isInRequest, originalPool } from './pool.js';
 import { leftOpen, wroteOnPool } from './rejection-errors.js';
 import { SharedTransaction } from './transaction.js';
@@ -76,19 +77,30 @@ export async function supervise<T>(
 /** The pools of the drivers that `fromDrizzle` has created. */
 export const driverPools = new WeakMap<object, Pool>();
 
-/** Calls `callback`, and rejects its writes on other connections of the database's pool. */
-export async function withoutOtherWrites<T>(database: object, callback: () => T): Promise<Awaited<T>> {
+export type CallbackKind = 'once()' | 'consume()' | 'record';
+
+const SECOND_CONNECTION =
+  'used a second connection of its pool, so concurrent calls can deadlock, and a retry can repeat a write; ' +
+  "run that query on the callback's argument, or on a separate pool (docs/typescript.md#rules-for-callbacks)";
+
+/**
+ * Calls `callback`, and warns if it uses another connection of the database's pool. A write there is rejected, except
+ * in `record`: the provider has already acted, so an error would leave the outcome unknown.
+ */
+export async function watchPool<T>(database: object, kind: CallbackKind, callback: () => T): Promise<Awaited<T>> {
   const given = driverPools.get(database) ?? (isPool(database) ? database : undefined);
   if (!given || isInRequest(given)) return await callback(); // A route watches its own pool.
   const pool = originalPool(given);
   prepareWatching(pool);
   let failure: Error | undefined;
   let isRunning = true;
+  // The application may log warnings through the same pool.
+  const onUse = () => isRunning && unwatched(() => warnOnce(`a ${kind} callback ${SECOND_CONNECTION}`));
+  const onWrite = () => (isRunning ? (failure ??= tolerate(wroteOnPool(), console.error)) : undefined);
+  const watcher = kind === 'record' ? { pool, onUse, outer: currentWatcher() } : { pool, onUse, onWrite };
   try {
-    const result = await watched(
-      { pool, onWrite: () => (isRunning ? (failure ??= tolerate(wroteOnPool(), console.error)) : undefined) },
-      callback,
-    );
+    // An ORM's query starts only when it is awaited, so that must happen in the watched context.
+    const result = await watched(watcher, async () => await callback());
     if (failure) throw failure;
     return result;
   } catch (error) {

@@ -1,4 +1,4 @@
-// Notices a handler that uses another connection of its route's pool.
+// Notices a handler or callback that uses another connection of its pool.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient } from 'pg';
 import { inNextTurn } from '../../support/timers.js';
@@ -7,6 +7,8 @@ import { textOf } from '../sql-text/commands.js';
 
 export interface Watcher {
   readonly pool: Pool;
+  /** The watcher of the enclosing code, if it continues to watch a different pool. */
+  readonly outer?: Watcher;
   /** Returns an error to reject the write. `isOlder`: the client was taken before the handler started. */
   onWrite?(isOlder: boolean): Error | undefined;
   /** Called for each client that is requested and each query. `mustWait`: the pool has no connection to give. */
@@ -28,6 +30,10 @@ export const watched = <T>(watcher: Watcher | undefined, work: () => T): T =>
   current.getStore() === watcher ? work() : current.run(watcher, work);
 
 export const unwatched = <T>(work: () => T): T => watched(undefined, work);
+export const currentWatcher = (): Watcher | undefined => current.getStore();
+
+const watcherOf = (pool: Pool, watcher?: Watcher): Watcher | undefined =>
+  !watcher || watcher.pool === pool ? watcher : watcherOf(pool, watcher.outer);
 
 /** Makes the pool and its clients report to the watcher of the context that uses them. */
 export function prepareWatching(pool: Pool): void {
@@ -39,12 +45,13 @@ export function prepareWatching(pool: Pool): void {
   const connect = pool.connect as Method;
   // eslint-disable-next-line no-restricted-syntax -- Once per pool.
   pool.connect = function (this: Pool, callback?: Method) {
-    const watcher = current.getStore();
-    if (watcher?.pool === pool) watcher.onUse?.(isExhausted(pool));
+    const context = current.getStore();
+    const watcher = watcherOf(pool, context);
+    watcher?.onUse?.(isExhausted(pool));
     const take = (client?: PoolClient) => (client && takers.set(client, watcher), client);
     if (!callback) return (unwatched(() => connect.call(this)) as Promise<PoolClient>).then(take);
     const deliver = (error: unknown, client?: PoolClient, release?: unknown) =>
-      watched(watcher, () => callback(error, take(client), release));
+      watched(context, () => callback(error, take(client), release));
     return unwatched(() => connect.call(this, deliver));
   } as Pool['connect'];
 }
@@ -58,7 +65,7 @@ function prepareClient(pool: Pool, client: PoolClient): void {
   const ownQuery = Object.hasOwn(client, 'query') ? client.query : undefined;
   // eslint-disable-next-line no-restricted-syntax -- Once per connection.
   client.query = function (this: PoolClient, ...args: unknown[]) {
-    const watcher = current.getStore()?.pool === pool ? current.getStore() : undefined;
+    const watcher = watcherOf(pool, current.getStore());
     watcher?.onUse?.(false);
     const text = watcher?.onWrite ? textOf(args[0] as object) : '';
     const error = MAY_WRITE.test(text) && accessOf(text).writes && watcher?.onWrite?.(takers.get(client) !== watcher);
