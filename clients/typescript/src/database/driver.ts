@@ -58,19 +58,27 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
 }
 
 /**
- * Wraps a presumed driver, to reject it if it passes no query function. The clients of Prisma 8 and other ORMs also
- * have a method named `transaction`.
+ * Wraps a presumed driver, to reject it unless it calls `work` with a query function. The clients of Kysely, Prisma 8
+ * and other ORMs also have a method named `transaction`.
  */
 const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
-  transaction: (work) =>
-    driver.transaction(async (tx, query) => {
-      if (typeof query === 'function') return work(tx, query);
-      throw new TypeError(
-        'database is not a Driver, because its transaction() passes no query function, and Prisma 8 is not supported; ' +
-          'pass a node-postgres pool, a Prisma 6 or 7 client, or a Driver (docs/typescript.md#other-database-libraries)',
-      );
-    }),
+  async transaction(work) {
+    let hasRun = false;
+    const result = await driver.transaction(async (tx, query) => {
+      if (typeof query !== 'function') throw notDriver('passes no query function, and Prisma 8 is not supported');
+      hasRun = true;
+      return work(tx, query);
+    });
+    if (!hasRun) throw notDriver("returned without calling its argument, as Kysely's does");
+    return result;
+  },
 });
+
+const notDriver = (problem: string): Error =>
+  new TypeError(
+    `database is not a Driver, because its transaction() ${problem}; ` +
+      'pass a node-postgres pool, a Prisma 6 or 7 client, or a Driver (docs/typescript.md#other-database-libraries)',
+  );
 
 const TESTING = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean::text AS testing";
 

@@ -4,8 +4,8 @@ import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import knex from 'knex';
-import { Kysely, PostgresDialect } from 'kysely';
-import { once, transactionalPool, transactionOf, typeormPool } from 'pg-idempotency';
+import { CamelCasePlugin, CompiledQuery, Kysely, ParseJSONResultsPlugin, PostgresDialect } from 'kysely';
+import { attempt, consume, once, setRetention, transactionalPool, transactionOf, typeormPool } from 'pg-idempotency';
 import postgres from 'postgres';
 import { QueryTypes, Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
@@ -162,10 +162,17 @@ async function checkDriver(driver, insert) {
     assert.deepEqual(outcome, { state: 'completed', replayed, response: { id: 7 }, httpStatus: 200 });
   }
   await assert.rejects(once(driver, customer, 'order:v1', 'k', {}, assert.fail), { name: 'RequestMismatchError' });
-  assert.equal(await count(customer), 1);
+
+  const write = (tx) => insert(tx, customer);
+  for (const isFirst of [true, false]) {
+    assert.equal(await consume(driver, customer, 'm', null, write), isFirst);
+    const { replayed } = await attempt(driver, customer, 'charge:v1', 'k', {}, () => 'paid', { record: write });
+    assert.equal(replayed, !isFirst);
+  }
+  assert.equal(await count(customer), 3);
 }
 
-test('once() on Sequelize', async () => {
+test('the driver object for Sequelize', async () => {
   const sequelize = new Sequelize({ ...connection, username: connection.user, dialect: 'postgres', logging: false });
   atEnd(() => sequelize.close());
   const driver = {
@@ -179,9 +186,33 @@ test('once() on Sequelize', async () => {
   );
 });
 
-test('once() on postgres.js', async () => {
+test('the driver object for postgres.js', async () => {
   const sql = postgres(connection);
   atEnd(() => sql.end());
   const driver = { transaction: (work) => sql.begin((tx) => work(tx, (text, values) => tx.unsafe(text, values))) };
   await checkDriver(driver, (tx, customer) => tx`INSERT INTO orders VALUES (DEFAULT, ${customer}, '')`);
+});
+
+test('the driver object for Kysely', async () => {
+  const plugins = [new CamelCasePlugin(), new ParseJSONResultsPlugin()];
+  const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins });
+  const driver = {
+    transaction: (work) =>
+      db.transaction().execute((tx) =>
+        work(tx, async (text, values) => {
+          const query = CompiledQuery.raw(text, values);
+          return (await tx.withoutPlugins().executeQuery(query)).rows;
+        }),
+      ),
+  };
+  await checkDriver(driver, (tx, customer) => kysely.insert(tx, { customer, item: '' }));
+});
+
+test('a Kysely instance is rejected in place of a driver object', async () => {
+  const db = new Kysely({ dialect: new PostgresDialect({ pool }) });
+  const expected = { name: 'TypeError', message: /Kysely.*#other-database-libraries/ };
+  await assert.rejects(consume(db, 'shop', 'm', null, assert.fail), expected);
+  await assert.rejects(once(db, 'ada', 'order:v1', 'k', {}, assert.fail), expected);
+  await assert.rejects(attempt(db, 'ada', 'charge:v1', 'k', {}, assert.fail), expected);
+  await assert.rejects(setRetention(db, 'order:v1', '7 days'), expected);
 });
