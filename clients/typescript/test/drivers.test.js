@@ -126,7 +126,8 @@ for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fr
 
   check('a name that would be the same for every call is rejected', async () => {
     class Opaque {
-      toString = () => 'ignored by the driver';
+      #id = 1;
+      read = () => this.#id;
     }
     const calls = [
       ['scope', (value) => once(db, value, 'work:v1', 'k', {}, never)],
@@ -139,7 +140,16 @@ for (const [kind, db] of Object.entries({ pool, client, olderClient, drizzle: fr
     const mistakes = {
       'await it': [Promise.resolve('a'), { query: 'lazy', then() {} }],
       'call it': [() => 'a'],
-      'pass a string': [{}, [], { id: undefined }, new Map([[1, 2]]), new ArrayBuffer(8), new Opaque()],
+      'pass a string': [
+        {},
+        [],
+        { id: undefined },
+        new Map([[1, 2]]),
+        new ArrayBuffer(8),
+        new Opaque(),
+        Object.create(null),
+        { id: 1n },
+      ],
     };
     for (const [name, send] of calls) {
       for (const [remedy, values] of Object.entries(mistakes)) {

@@ -4,6 +4,7 @@ import { readOptions, type Rules, when } from '../core/option-rules.js';
 import { SCHEMA_ONLY } from '../core/options.js';
 import { type Database, toDriver } from '../database/driver.js';
 import { InvalidArgumentError } from '../database/errors.js';
+import { toName } from '../database/names.js';
 import { type Argument, integer, jsonb, Key, STATE, text } from '../database/statements.js';
 import { DEFAULT_OPERATION, OPERATION } from '../http/options.js';
 import { HEADER_NAME, toList } from '../http/response.js';
@@ -57,7 +58,8 @@ export async function resolveAttempt<Tx = ClientBase>(
   const { note, operation = DEFAULT_OPERATION, schema } = options;
   const args =
     response === RUN_AGAIN ? [text('retry'), text(note)] : [text('completed'), text(note), ...toArguments(response)];
-  const call = new Key(schema, scope, operation, key).call('reconcile_attempt', STATE, ...args);
+  const record = new Key(schema, toName('scope', scope), operation, toName('key', key));
+  const call = record.call('reconcile_attempt', STATE, ...args);
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 

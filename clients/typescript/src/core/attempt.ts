@@ -9,6 +9,7 @@ import {
   ResponseNotStoredError,
   TransientStatusError,
 } from '../database/errors.js';
+import { checkName } from '../database/names.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
@@ -95,7 +96,8 @@ export async function attempt<R, T, Tx = ClientBase>(
   rejectGenerator(options.record);
   const driver = toDriver(database);
   const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
-  const owner = new Ownership(new Key(options.schema, scope, operation, key), commit);
+  const name = new Key(options.schema, checkName('scope', scope), operation, checkName('key', key));
+  const owner = new Ownership(name, commit);
   track(owner);
   try {
     if (await isInOpenTransaction(database)) {

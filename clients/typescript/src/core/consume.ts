@@ -26,8 +26,8 @@ export async function consume<Tx = ClientBase>(
   options?: Options,
 ): Promise<boolean> {
   const { schema, waitTimeoutMs, durableReplays } = readOptions('consume()', options, RULES);
-  checkName('subscriber', subscriber);
-  checkName('messageId', messageId);
+  subscriber = checkName('subscriber', subscriber);
+  messageId = checkName('messageId', messageId);
   const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
   const args = [text(subscriber), text(messageId), content, interval(waitTimeoutMs)];
   const accept = new Call(schema, 'accept_message', ACCEPTED, args);

@@ -1,6 +1,7 @@
 // Runs work inside the database once per request.
 import type { ClientBase } from 'pg';
 import { type Database, keyedTransaction } from '../database/driver.js';
+import { checkName } from '../database/names.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { runCallback } from './callback.js';
 import { readOptions } from './option-rules.js';
@@ -38,7 +39,7 @@ export async function once<T, Tx = ClientBase>(
   options?: Options,
 ): Promise<Outcome<T>> {
   const { schema, waitTimeoutMs, durableReplays } = readOptions('once()', options, RULES);
-  const record = new Key(schema, scope, operation, key);
+  const record = new Key(schema, checkName('scope', scope), operation, checkName('key', key));
   return keyedTransaction(database, record.reserve(request, waitTimeoutMs), async (tx, last, row) => {
     if (row.state === 'acquired') {
       const result = await runCallback(database, 'once()', () => fn(tx));

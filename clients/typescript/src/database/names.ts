@@ -1,17 +1,44 @@
 // Checks the values that identify a record. JavaScript callers can pass anything, and the driver converts it to text.
+import { withEntry } from '../support/troubleshooting.js';
+import { warnOnce } from '../support/warnings.js';
 import { setupError } from './setup-error.js';
 
-/** Rejects a value whose text is the same in every call, so that unrelated calls would share a record. */
-export function checkName(argument: string, value: unknown): void {
-  const problem = problemOf(value);
-  if (problem) throw setupError(`${argument} is ${problem}`, 'a-key-or-message-id-is-rejected');
+type Argument = 'scope' | 'subscriber' | 'key' | 'messageId';
+
+const ENTRY = 'a-key-or-message-id-is-rejected';
+const PROMISE_TEXT = '[object Promise]';
+
+/** Like `toName`, but also finds an object in a template string. Not for stored names, which must stay usable. */
+export function checkName(argument: Argument, value: string, warn: (message: string) => void = warnOnce): string {
+  const name = toName(argument, value);
+  const found = typeof name === 'string' && [PROMISE_TEXT, '[object Object]'].find((text) => name.includes(text));
+  if (!found) return name;
+  const remedy = found === PROMISE_TEXT ? 'await the promise' : "use the object's ID";
+  const problem = `${argument} contains ${found}, so unrelated calls can share a record; ${remedy}`;
+  // One user would get another's response.
+  if (argument === 'scope' && found === PROMISE_TEXT) throw setupError(problem, ENTRY);
+  warn(withEntry(problem, ENTRY));
+  return name;
 }
 
-/** Follows `prepareValue` of node-postgres. */
-function problemOf(value: unknown): string | undefined {
-  if (typeof value === 'function') return 'a function; call it, and pass its result';
-  if (typeof value !== 'object' || !value || ArrayBuffer.isView(value) || 'toPostgres' in value) return undefined;
-  if ('then' in value && typeof value.then === 'function') return 'a promise; await it';
-  const isEmpty = Array.isArray(value) ? !value.length : JSON.stringify(value) === '{}';
-  return isEmpty ? 'an object that would be stored as {}; pass a string' : undefined;
+/** Returns the value to send. Rejects one whose text is the same in every call, since calls would share a record. */
+export function toName<T>(argument: Argument, value: T): T | string {
+  const invalid = (problem: string) => setupError(`${argument} is ${problem}`, ENTRY);
+  if (typeof value === 'function') throw invalid('a function; call it, and pass its result');
+  // These cases follow `prepareValue` of node-postgres.
+  if (typeof value !== 'object' || !value || ArrayBuffer.isView(value) || 'toPostgres' in value) return value;
+  if ('then' in value && typeof value.then === 'function') throw invalid('a promise; await it');
+  if (Array.isArray(value) ? value.length : hasJson(value)) return value;
+  const text = typeof value.toString === 'function' ? String(value) : '';
+  if (text && !text.startsWith('[object ')) return text;
+  throw invalid('an object that would be stored as {}, or cannot be stored; pass a string');
+}
+
+/** False for an object that has only private fields, or has a bigint or a circular reference. */
+function hasJson(value: object): boolean {
+  try {
+    return JSON.stringify(value) !== '{}';
+  } catch {
+    return false;
+  }
 }

@@ -3,7 +3,6 @@ import { warnOnce } from '../support/warnings.js';
 import type { Step } from './batch.js';
 import { Columns, type Row } from './columns.js';
 import type { Query } from './connection.js';
-import { checkName } from './names.js';
 import type { Typed } from './prepared-statements.js';
 import { translateCall } from './server-errors.js';
 
@@ -105,10 +104,7 @@ export class Key {
     readonly scope: string,
     readonly operation: string,
     readonly key: string,
-  ) {
-    checkName('scope', scope);
-    checkName('key', key);
-  }
+  ) {}
 
   call(name: string, columns: Columns, ...args: Argument[]): Call {
     const all = [text(this.scope), text(this.operation), text(this.key), ...args];

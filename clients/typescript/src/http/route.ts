@@ -4,6 +4,7 @@ import type { Pool } from 'pg';
 import { isFinished, unfinishedError } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import { ConfigurationError } from '../database/errors.js';
+import { checkName } from '../database/names.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import { Key } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
@@ -157,6 +158,7 @@ export abstract class Route<Request extends object> {
     report.expect(sent != null);
     const scope = scopeName(await options.scope(incoming.request), options);
     if (scope === undefined) report.expect(false);
+    else checkName('scope', scope, (problem) => this.warnOnce(incoming, problem));
     if (scope === undefined || !needsKey) return { scope };
     report.scope = scope;
     report.key = keyFrom ? checkKey(sent) : parseKey(sent, options.keyHeader);

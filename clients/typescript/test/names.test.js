@@ -1,0 +1,114 @@
+// Scopes, subscribers, keys and message IDs that are built from objects.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { attempt, consume, once, Result } from 'pg-idempotency';
+import { recoverAttempts, resolveAttempt } from 'pg-idempotency/http';
+import { newPool } from './support/database.js';
+import { FRAMEWORKS, serve } from './support/servers.js';
+import { assertWarning, collectWarnings } from './support/warnings.js';
+
+const pool = newPool();
+const PROMISE = `user-${Promise.resolve('ada')}`;
+const OBJECT = `user-${{ name: 'ada' }}`;
+const never = () => assert.fail('the callback must not run');
+
+class PrivateId {
+  #id;
+  constructor(id) {
+    this.#id = id;
+  }
+  toString() {
+    return `private-${this.#id}`;
+  }
+}
+
+class PublicId {
+  constructor(id) {
+    this.id = id;
+  }
+  toString() {
+    return `public-${this.id}`;
+  }
+}
+
+const CALLS = [
+  ['once', 'scope', (value, fn) => once(pool, value, 'work:v1', 'k', {}, fn)],
+  ['once', 'key', (value, fn) => once(pool, 'ada', 'work:v1', value, {}, fn)],
+  ['attempt', 'scope', (value, fn) => attempt(pool, value, 'charge:v1', 'k', {}, fn)],
+  ['attempt', 'key', (value, fn) => attempt(pool, 'ada', 'charge:v1', value, {}, fn)],
+  ['consume', 'subscriber', (value, fn) => consume(pool, value, 'm', null, fn)],
+  ['consume', 'messageId', (value, fn) => consume(pool, 'shop', value, null, fn)],
+];
+
+for (const [name, argument, call] of CALLS) {
+  for (const value of argument === 'scope' ? [OBJECT] : [OBJECT, PROMISE]) {
+    test(`${name}: the ${argument} ${value} is reported once`, async (t) => {
+      const warnings = collectWarnings(t);
+      const fn = t.mock.fn();
+      for (const each of [value, value, `other ${value}`]) await call(each, fn);
+      assert.equal(fn.mock.callCount(), 2);
+      assertWarning(warnings, new RegExp(`^${argument} contains \\[object`));
+    });
+  }
+
+  if (argument === 'scope') {
+    test(`${name}: a scope with the text of a promise is rejected`, async () => {
+      for (const value of [PROMISE, OBJECT + PROMISE, new PrivateId(PROMISE)]) {
+        await assert.rejects(call(value, never), { name: 'ConfigurationError', message: /^scope .*await/ });
+      }
+    });
+  }
+
+  test(`${name}: a ${argument} uses toString() only if JSON cannot represent it`, async (t) => {
+    const warnings = collectWarnings(t);
+    for (const [id, stored] of [
+      [new PrivateId(1), 'private-1'],
+      [new PrivateId(2), 'private-2'],
+      [new PublicId(3n), 'public-3'],
+      [new PublicId(4), '{"id":4}'],
+    ]) {
+      const fn = t.mock.fn();
+      await call(id, fn);
+      await call(stored, never);
+      assert.equal(fn.mock.callCount(), 1);
+    }
+    assert.deepEqual(warnings, []);
+  });
+}
+
+for (const framework of FRAMEWORKS) {
+  for (const mode of ['transaction', 'attempt']) {
+    test(`${framework}, ${mode} mode: the scope is checked, and the client's key is not`, async (t) => {
+      const warnings = collectWarnings(t);
+      const log = (error) => warnings.push(error.message);
+      const handler = t.mock.fn(({ respond }) => respond(201));
+      let scope = randomUUID();
+      const send = await serve(framework, handler, {
+        pool,
+        mode,
+        scope: () => scope,
+        log,
+        unusedTransaction: 'ignore',
+      });
+      assert.deepEqual([(await send({ key: PROMISE })).status, warnings], [201, []]);
+
+      scope += OBJECT;
+      for (const key of ['a', 'b']) assert.equal((await send({ key })).status, 201);
+      assertWarning(warnings, /^POST .*scope contains \[object Object\]/);
+
+      scope = PROMISE;
+      assert.deepEqual([(await send({ key: 'a' })).status, handler.mock.callCount()], [500, 3]);
+    });
+  }
+}
+
+test('attempts that are already stored under such a scope can be reconciled', async () => {
+  for (const key of ['private-1', 'b']) {
+    const values = [PROMISE, 'old:v1', key, randomUUID()];
+    await pool.query("SELECT idempotency.begin_attempt($1, $2, $3, '{}', '1 hour', $4)", values);
+    await pool.query("SELECT idempotency.mark_attempt_unknown($1, $2, $3, $4, 'timeout')", values);
+  }
+  await resolveAttempt(pool, PROMISE, new PrivateId(1), { status: 201 }, { operation: 'old:v1', note: 'paid' });
+  assert.equal((await recoverAttempts(pool, 'old:v1', () => ({ response: new Result('paid') }), 0)).recovered, 1);
+});
