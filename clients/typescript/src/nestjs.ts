@@ -11,6 +11,7 @@ import { observeResponse } from './node/attempt/response-tap.js';
 import { observeBody } from './node/request.js';
 import { rawResponse, type Reply } from './node/response.js';
 import { HeldResponse } from './node/transaction/held-response.js';
+import { type Log, warnOnce } from './support/warnings.js';
 
 export * from './shared-exports.js';
 
@@ -27,6 +28,8 @@ export function captureBody(request: IncomingMessage, response: unknown, next: (
   next();
 }
 
+const GRAPHQL = 'the interceptor does not protect GraphQL resolvers, even with required; call once() in the resolver';
+
 /**
  * Runs a route once per Idempotency-Key. The key is reserved after the guards and before the pipes, so a replay passes
  * the guards again. The application needs `captureBody`.
@@ -36,16 +39,19 @@ export function captureBody(request: IncomingMessage, response: unknown, next: (
  */
 export class IdempotencyInterceptor<Request extends object = AnyRequest> {
   private readonly protect: (context: Context, next: Next) => Observable<unknown>;
+  readonly #log?: Log;
 
   /** Throws `ConfigurationError` for an invalid option. */
   constructor(options: Options<Request>) {
     // The check replaces values such as numeric strings.
     if (Object.isFrozen(options)) options = { ...options };
     this.protect = options.mode === 'attempt' ? inAttempt(options) : inTransaction(options);
+    this.#log = options.log;
   }
 
-  /** Called by NestJS. Contexts other than HTTP pass through unprotected. */
+  /** Called by NestJS. Contexts other than HTTP pass through unprotected, with a warning for GraphQL. */
   intercept(context: Context, next: Next): Observable<unknown> {
+    if (context.getType() === 'graphql') warnOnce(GRAPHQL, this.#log);
     if (context.getType() !== 'http') return next.handle();
     return this.protect(context, next);
   }
