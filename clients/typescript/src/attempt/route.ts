@@ -1,5 +1,6 @@
 // Decides whether the handler of a route in attempt mode runs. All adapters share it.
 import { setTimeout as sleep } from 'node:timers/promises';
+import { orFormer } from '../core/former-request.js';
 import { isFinished } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import { queryOf } from '../database/connection.js';
@@ -67,7 +68,8 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       key.scopeSetting = this.options.scopeSetting;
       if (exchange.missing)
         throw setupError(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up');
-      const [claim, row] = await this.poll(exchange, key, await this.fingerprint(exchange), report);
+      const request = await this.fingerprint(exchange);
+      const [claim, row] = await orFormer(request, (sent) => this.poll(exchange, key, sent, report));
       if (row.state === 'unknown' && !(await claim.owner.needsReconciliation())) {
         report.send('unknown');
         return finalUnknown();

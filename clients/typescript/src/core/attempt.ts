@@ -15,6 +15,7 @@ import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { rejectGenerator, runCallback } from './callback.js';
 import { track, untrack } from './drain.js';
+import { orFormer } from './former-request.js';
 import { Lease, LEASE_MS } from './lease.js';
 import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
 import { type Options, RULES } from './options.js';
@@ -109,7 +110,7 @@ export async function attempt<R, T, Tx = ClientBase>(
         ),
       );
     }
-    const row = await commit(owner.begin(BEGUN, request, leaseMs, waitTimeoutMs));
+    const row = await orFormer(request, (sent) => commit(owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)));
     if (isFinished(row)) {
       if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
       return toOutcome(row);

@@ -4,6 +4,7 @@ import { type Database, keyedTransaction } from '../database/driver.js';
 import { checkName } from '../database/names.js';
 import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
 import { runCallback } from './callback.js';
+import { orFormer } from './former-request.js';
 import { readOptions } from './option-rules.js';
 import { type Options, RULES } from './options.js';
 import { type Outcome, type Result, toOutcome, toResult } from './result.js';
@@ -40,12 +41,16 @@ export async function once<T, Tx = ClientBase>(
 ): Promise<Outcome<T>> {
   const { schema, waitTimeoutMs, durableReplays } = readOptions('once()', options, RULES);
   const record = new Key(schema, checkName('scope', scope), operation, checkName('key', key));
-  return keyedTransaction(database, record.reserve(request, waitTimeoutMs), async (tx, last, row) => {
-    if (row.state === 'acquired') {
-      const result = await runCallback(database, 'once()', () => fn(tx));
-      return toOutcome<T>(await record.finish(toResult(result), OUTCOME).run(last));
-    }
-    if (durableReplays) await last(AWAIT_DURABILITY, []);
-    return toOutcome<T>(row);
-  });
+  let hasRun = false;
+  const run = (sent: unknown) =>
+    keyedTransaction(database, record.reserve(sent, waitTimeoutMs), async (tx, last, row) => {
+      if (row.state === 'acquired') {
+        hasRun = true;
+        const result = await runCallback(database, 'once()', () => fn(tx));
+        return toOutcome<T>(await record.finish(toResult(result), OUTCOME).run(last));
+      }
+      if (durableReplays) await last(AWAIT_DURABILITY, []);
+      return toOutcome<T>(row);
+    });
+  return orFormer(request, run, () => hasRun);
 }

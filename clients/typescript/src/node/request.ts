@@ -1,6 +1,7 @@
 // The headers and the fingerprint of a Node request.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
+import { formerRequests } from '../core/former-request.js';
 import { setupError } from '../database/setup-error.js';
 import { Bytes } from '../http/bytes.js';
 import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
@@ -9,13 +10,15 @@ import { mayHaveKey } from '../http/key.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import type { Incoming } from '../http/route.js';
 import { inNextTurn } from '../support/timers.js';
-import type { Log } from '../support/warnings.js';
+import { ignore, type Log } from '../support/warnings.js';
 import { rawResponse, type Reply, wrap } from './response.js';
 
 interface Observation {
   digest: BodyDigest;
   size: number;
   result?: Promise<string>;
+  /** Set if releases up to 0.9.0 took the body for empty. */
+  seemedEmpty?: boolean;
 }
 
 const OBSERVATION = Symbol('observation');
@@ -62,11 +65,12 @@ export function observeBody(request: IncomingMessage): void {
   if (mayHaveKey(request)) observe(request);
 }
 
+const digestFor = ({ headers }: IncomingMessage) => bodyDigest(headers['content-type'], headers['content-encoding']);
+
 /** Starts hashing the body as it is read, once per request. Returns undefined if reading has already begun. */
 function observe(request: Observed): Observation | undefined {
   if (request[OBSERVATION] || request.readableDidRead) return request[OBSERVATION];
-  const { 'content-type': type, 'content-encoding': encoding } = request.headers;
-  const observation: Observation = { digest: bodyDigest(type, encoding), size: 0 };
+  const observation: Observation = { digest: digestFor(request), size: 0 };
   request[OBSERVATION] = observation;
   // A 'data' listener would start the stream before the parser is ready.
   wrap(request, 'emit', (args, emit) => {
@@ -80,6 +84,14 @@ function observe(request: Observed): Observation | undefined {
   return observation;
 }
 
+/** Google's Functions Framework reads the body before the application runs, and keeps its decompressed bytes. */
+function observeRawBody({ rawBody, headers }: IncomingMessage & { rawBody?: unknown }): Observation | undefined {
+  if (!Buffer.isBuffer(rawBody)) return undefined;
+  const digest = bodyDigest(headers['content-type']);
+  digest.update(rawBody);
+  return { digest, size: rawBody.length };
+}
+
 /**
  * Returns the request's fingerprint. A body that no parser has read is buffered and remains readable.
  * Throws `RequestTooLargeError`, or `ConfigurationError` if a parser has read the body unobserved.
@@ -88,7 +100,7 @@ export async function fingerprint(
   request: IncomingMessage & { originalUrl?: string },
   maxRequestBytes = MAX_REQUEST_BYTES,
 ): Promise<Fingerprint> {
-  const observation = observe(request);
+  const observation = observe(request) ?? observeRawBody(request);
   if (!observation)
     throw setupError(
       'the request body was already read; add captureBody before the parser',
@@ -96,14 +108,25 @@ export async function fingerprint(
     );
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
-  const isRead = () => observation.size === declared || (hasArrived(request) && !request.readableLength) || tooLarge();
-  if (!observation.result && !request.readableEnded && !isRead()) await readAhead(request, isRead);
+  const isDrained = () => hasArrived(request) && !request.readableLength;
+  const isRead = () => observation.size === declared || isDrained() || tooLarge();
+  if (!observation.result && !request.readableEnded) {
+    // A Lambda adapter's request is complete from the start, but fills its buffer only when it is asked for data.
+    observation.seemedEmpty = declared > 0 && !observation.size && isDrained();
+    if (observation.seemedEmpty) request.read(0);
+    if (!isRead()) await readAhead(request, isRead);
+  }
   if (tooLarge()) {
     request.resume();
     throw tooLargeError(maxRequestBytes);
   }
   observation.result ??= observation.digest.finish();
-  return toFingerprint(request.method ?? '', request.originalUrl ?? request.url ?? '', await observation.result);
+  const target = request.originalUrl ?? request.url ?? '';
+  const result = await toFingerprint(request.method ?? '', target, await observation.result);
+  // An empty multipart body has no digest.
+  const emptyBody = observation.seemedEmpty && (await digestFor(request).finish().catch(ignore));
+  if (emptyBody) formerRequests.set(result, { ...result, body: emptyBody });
+  return result;
 }
 
 /** Whether the whole body has been received. With HTTP/2, `complete` stays false until the body has been consumed. */

@@ -1,5 +1,6 @@
 // A route in transaction mode, for all adapters: begins the transaction, reserves the key, and replays.
 import { AsyncResource } from 'node:async_hooks';
+import { orFormer } from '../core/former-request.js';
 import type { Step } from '../database/batch.js';
 import { connect, guard } from '../database/connection.js';
 import { prepareWatching } from '../database/shared-transaction/other-connections.js';
@@ -91,8 +92,9 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
       if (scope === undefined && this.settings.usesContext) return void this.bindPool(exchange);
       if (!key) await exchange.receiveBody(options.maxRequestBytes ?? MAX_REQUEST_BYTES);
       const { waitTimeoutMs = 0 } = options;
-      const reserve = key?.reserve(await this.fingerprint(exchange), waitTimeoutMs, RESERVED);
-      return await this.transact(exchange, report, scope, key, reserve);
+      const run = (sent: unknown) =>
+        this.transact(exchange, report, scope, key, key?.reserve(sent, waitTimeoutMs, RESERVED));
+      return await orFormer(key && (await this.fingerprint(exchange)), run, () => report.hasRun);
     } catch (error) {
       if (!report.hasRun) report.sendError(error);
       const response = problem(error, this.logOf(exchange));

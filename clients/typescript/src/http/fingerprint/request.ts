@@ -1,5 +1,6 @@
 // The fingerprint of a request, and the secret that keys its digests.
 import { createHmac, createSecretKey, type KeyObject } from 'node:crypto';
+import { formerRequests } from '../../core/former-request.js';
 import { InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
 import { partition } from '../text.js';
 import { queryDigest, requote } from './form.js';
@@ -36,5 +37,8 @@ export function secretOf({ fingerprintSecret }: { fingerprintSecret?: string | U
 export function withSecret(fingerprint: Fingerprint, secret?: KeyObject): Fingerprint {
   if (!secret) return fingerprint;
   const hmac = (digest: string) => `hmac:${createHmac('sha256', secret).update(digest).digest('hex')}`;
-  return { ...fingerprint, query: hmac(fingerprint.query), body: hmac(fingerprint.body) };
+  const keyed = { ...fingerprint, query: hmac(fingerprint.query), body: hmac(fingerprint.body) };
+  const former = formerRequests.get(fingerprint) as Fingerprint | undefined;
+  if (former) formerRequests.set(keyed, withSecret(former, secret));
+  return keyed;
 }
