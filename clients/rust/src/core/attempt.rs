@@ -82,7 +82,10 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
 /// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
-/// the response is stored on a new one; `record` runs at most once. A `COMMIT` in `record` fails, and rolls it back.
+/// the response is stored on a new one; `record` runs at most once.
+///
+/// **Do not send `COMMIT` in `record`.** Its earlier writes would commit, but the attempt would fail, so a retry or the
+/// recovery could repeat them. Behind a [pooler](crate#connection-poolers), do not ignore an error of `begin()` either.
 ///
 /// # Errors
 ///
@@ -213,17 +216,14 @@ async fn finish<T: DeserializeOwned>(
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
-    let begin = || async {
-        let mut transaction = Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await?;
-        transaction.protect_record().await.map(|()| transaction)
-    };
+    let begin = || async { Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await };
     let mut transaction = reconnecting(&owner.pool, begin).await?;
     let result = async {
         if !encoded.refused {
             let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
+            // `protect_record` would take a snapshot, after which `record` could not choose its isolation level.
             record(transaction.connection(), &response).await.map_err(failed)?;
         }
-        transaction.allow_commit().await?;
         transaction.verify_and_lower_fence().await?;
         let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)

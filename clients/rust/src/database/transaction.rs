@@ -178,7 +178,7 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    /// Prepares for a `record` callback with the defenses that `consume` has. Call `allow_commit` after it.
+    /// Prepares for the recovery's `record` with the defenses that `consume` has. Call `allow_commit` after it.
     pub async fn protect_record(&mut self) -> Result<(), Error> {
         let fence = sqlx::query("SELECT WHERE pg_catalog.current_setting('pg_idempotency.fence', true) = $1");
         if fence.bind(&self.id).fetch_optional(self.intact()?).await?.is_none() {

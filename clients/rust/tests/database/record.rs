@@ -1,4 +1,4 @@
-//! A `record` that ends its transaction fails with nothing written, in `attempt` as in the recovery.
+//! A `record` that ends its transaction fails, in `attempt` as in the recovery.
 
 use std::time::Duration;
 
@@ -32,13 +32,14 @@ async fn recover(database: &Database, step: &'static str) {
     recover_attempts(&database.pool, "order:v1", decide, Duration::ZERO, options).await.unwrap();
 }
 
-async fn check(database: &Database, step: &'static str) {
+/// `kept` is the number of rows that the failed `attempt` leaves. The failed recovery must leave none.
+async fn check(database: &Database, step: &'static str, kept: usize) {
     let state = async |key| (database.settled("order:v1", key).await, database.take_orders().await.len());
     let pay = async |name, step| {
         attempt(&database.pool, key(name), &(), async |_| Ok(1), async |tx, _| record(tx, step).await).await
     };
     assert_eq!(pay("k", step).await.unwrap_err().response(), Some(1));
-    assert_eq!(state("k").await, ("unknown".into(), 0), "{step} in attempt");
+    assert_eq!(state("k").await, ("unknown".into(), kept), "{step} in attempt");
     recover(database, step).await;
     assert_eq!(state("k").await, ("unknown".into(), 0), "{step} in the recovery");
 
@@ -50,15 +51,34 @@ async fn check(database: &Database, step: &'static str) {
 }
 
 #[tokio::test]
-async fn record_commits_with_its_attempt_or_not_at_all() {
-    for step in ["COMMIT", "ROLLBACK", "failed savepoint"] {
-        check(&Database::new(1).await, step).await;
+async fn rollback_writes_nothing() {
+    for step in ["ROLLBACK", "failed savepoint"] {
+        check(&Database::new(1).await, step, 0).await;
     }
 }
 
+/// See docs/rust.md#attempt.
 #[tokio::test]
-async fn failed_savepoint_writes_nothing_behind_a_pooler() {
+async fn commit_keeps_the_earlier_row_only_in_attempt() {
+    check(&Database::new(1).await, "COMMIT", 1).await;
+}
+
+#[tokio::test]
+async fn record_of_attempt_can_choose_its_isolation_level() {
+    let database = Database::new(1).await;
+    let record = async |tx: &mut PgConnection, _: &i32| {
+        tx.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE").await?;
+        tx.execute("INSERT INTO orders (item) VALUES (current_setting('transaction_isolation'))").await?;
+        Ok(())
+    };
+    attempt(&database.pool, key("k"), &(), async |_| Ok(1), record).await.unwrap();
+    assert_eq!(database.take_orders().await, ["serializable"]);
+}
+
+/// See "Connection poolers" in the crate's README.
+#[tokio::test]
+async fn failed_savepoint_behind_a_pooler_keeps_the_later_row_only_in_attempt() {
     let database = Database::new(1).await;
     database.pool.set_connect_options((*database.pool.connect_options()).clone().extra_float_digits(None));
-    check(&database, "failed savepoint").await;
+    check(&database, "failed savepoint", 1).await;
 }
