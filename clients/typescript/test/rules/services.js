@@ -55,6 +55,12 @@ export const SERVICES = {
     },
     rows: ['a', 'c'],
   },
+  'writes under a session advisory lock': {
+    run: ({ tx, customer }) =>
+      runAll(tx, ['SELECT pg_advisory_lock(7105)', insert(customer, 'a'), 'SELECT pg_advisory_unlock(7105)']),
+    rows: ['a'],
+    differences: [{ places: EVERYWHERE, manual: 'http.md#check-your-handlers', warning: /session-level advisory/ }],
+  },
   'calls consume() on tx': {
     run: ({ tx, customer }) => consume(tx, customer, 'inner', null, (inner) => inner.query(insert(customer, 'a'))),
     rows: ['a'],
