@@ -60,7 +60,9 @@ def row_lock_after_a_commit(subject):
 @row(ASYNC_SESSION, callbacks=ONLY_FLUSHES)
 def advisory_lock_after_a_commit(subject):
     async def service(session):
-        await session.execute(ADVISORY_LOCK)
+        with session.no_autoflush:
+            session.add(Card(id=2))  # A change to another object must not stop get() from reloading.
+            await session.execute(ADVISORY_LOCK)
         await session.get(Wallet, 1)
         return wallet.balance
 
@@ -148,6 +150,24 @@ def lock_keeps_the_version_of_a_pending_change(subject):
         credit_elsewhere(subject)
         session.execute(ADVISORY_LOCK)
     return session.scalar(select(Wallet.balance))
+
+
+@row(SESSION, callbacks=ONLY_FLUSHES)
+def lock_keeps_the_version_of_a_pending_deletion(subject):
+    session, wallet = subject.connection, outdated_wallet(subject, VersionedWallet)
+    with suppress(StaleDataError), session.begin_nested(), session.no_autoflush:
+        assert wallet.version
+        session.delete(wallet)
+        credit_elsewhere(subject)
+        session.execute(ADVISORY_LOCK)
+
+
+@row(SESSION, callbacks=ONLY_FLUSHES)
+def lock_keeps_a_collection_that_was_loaded_after_the_commit(subject):
+    wallet = outdated_wallet(subject)
+    cards = wallet.cards
+    subject.connection.scalar(ROW_LOCK)
+    cards.append(Card(id=2))
 
 
 @row(SESSION, callbacks=ONLY_FLUSHES._replace(value=0))

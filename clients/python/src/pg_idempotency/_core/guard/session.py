@@ -33,7 +33,7 @@ class CallbackSession:
         self._commits = 0
         self._blocks: list[SessionTransaction] = []
         self.stale: WeakKeyDictionary[InstanceState[Any], set[str]] = WeakKeyDictionary()
-        """The objects that a real transaction would have expired, each with the attributes refreshed since."""
+        """The objects that a real transaction would have expired, each with the attributes that are not outdated."""
         if isinstance(outer := getattr(session.commit, "__self__", None), CallbackSession):
             self.stale = outer.stale  # The enclosing callback may lock after this one has committed.
         for name, method in ("begin", self._begin), ("commit", self._commit), ("refresh", self._refresh):
@@ -48,17 +48,18 @@ class CallbackSession:
         """Expires the stale objects, except for their pending changes."""
         if not self.stale:
             return
-        session = self._session
-        has_changes = bool(session.new or session.dirty or session.deleted)
+        session, deleted = self._session, self._session.deleted
         for state, kept in list(self.stale.items()):
-            if (instance := state.object) is None or not state.persistent or state.session is not session:
+            instance = state.object
+            if instance is None or instance in deleted or not state.persistent or state.session is not session:
                 continue
+            kept -= state.unloaded
             if state.modified and (version := state.mapper.version_id_col) is not None:
                 kept.add(state.mapper.get_property_by_column(version).key)  # The flush must still detect a conflict.
             if names := state.unmodified - kept:
                 session.expire(instance, names)
             # get() reloads only a wholly expired object. This cannot cascade, now that its relationships are unloaded.
-            if not has_changes and not kept:
+            if not state.modified and not kept:
                 session.expire(instance)
         self.stale.clear()
 
@@ -100,4 +101,4 @@ class CallbackSession:
 
     def _mark_stale(self) -> None:
         states = map(inspect, self._session.identity_map.values())
-        self.stale.update({state: set() for state in states if not state.expired})
+        self.stale.update({state: set(state.unloaded) for state in states if not state.expired})
