@@ -80,7 +80,7 @@ BEGIN
     -- The edition's installer takes this lock too.
     PERFORM pg_advisory_xact_lock(hashtextextended('idempotency_sql.install_schema', 0));
 
-    -- 1. Check the caller before using the schema, whose functions would run with the caller's privileges.
+    -- 1. Check the caller and the schema, whose functions will run with the caller's privileges.
     SELECT relowner INTO owner FROM pg_class WHERE relnamespace = namespace AND relname = 'idempotency_record';
     SELECT extnamespace::regnamespace INTO item FROM pg_extension WHERE extname = 'idempotency';
     IF item IS NOT NULL THEN
@@ -97,6 +97,22 @@ BEGIN
         RAISE insufficient_privilege USING MESSAGE = 'permission denied to create extension "idempotency"',
             HINT = format('As the database''s owner, run GRANT CREATE ON DATABASE %I TO %s.',
                           current_database(), owner);
+    ELSIF EXISTS (SELECT FROM pg_namespace AS n, aclexplode(n.nspacl) AS a
+                   WHERE n.oid = namespace AND a.privilege_type = 'CREATE' AND a.grantee NOT IN (n.nspowner, owner))
+    THEN
+        RAISE insufficient_privilege USING MESSAGE = format('other roles can create objects in schema %s', target),
+            DETAIL = 'Their functions could run with your privileges.',
+            HINT = 'Revoke CREATE on the schema, and check that it contains nothing that they have created.';
+    ELSIF current_setting('is_superuser')::boolean AND EXISTS (
+        SELECT FROM pg_namespace AS n, pg_database AS d, pg_roles AS r
+         WHERE n.oid = namespace AND d.datname = current_database() AND NOT r.rolsuper
+           AND r.oid = CASE n.nspowner WHEN 'pg_database_owner'::regrole THEN d.datdba ELSE n.nspowner END)
+    THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = format('a superuser cannot switch schema %s, which belongs to an ordinary role', target),
+            DETAIL = 'That role could replace a function in the schema, and so become a superuser.',
+            HINT = format('Check that the schema contains nothing that its owner has created. '
+                          'Then run ALTER SCHEMA %s OWNER TO %s.', target, owner);
     END IF;
     PERFORM set_config('search_path', target || ', pg_temp', true);
 

@@ -204,6 +204,16 @@ def test_switch_rejects_other_roles(sh, shop):
     switch(sh)
 
 
+def test_switch_rejects_an_untrusted_schema(sh, owner):
+    sh.env["PGUSER"] = "postgres"
+    follow(sh, INSTALL)
+    query(sh, "GRANT CREATE ON SCHEMA idempotency TO app")
+    assert "other roles can create objects" in rejection(sh)
+    query(sh, "REVOKE CREATE ON SCHEMA idempotency FROM app; ALTER SCHEMA idempotency OWNER TO tenant")
+    query(sh, re.search(r"ALTER SCHEMA[^.]*", rejection(sh))[0])
+    switch(sh)
+
+
 def test_switch_rejects_replicated_tables(sh, shop):
     administer(sh, """
         CREATE PUBLICATION of_all FOR ALL TABLES;
