@@ -39,19 +39,19 @@ const GRAPHQL = 'the interceptor does not protect GraphQL resolvers, even with r
  */
 export class IdempotencyInterceptor<Request extends object = AnyRequest> {
   private readonly protect: (context: Context, next: Next) => Observable<unknown>;
-  readonly #log?: Log;
+  private readonly idempotencyLog?: Log;
 
   /** Throws `ConfigurationError` for an invalid option. */
   constructor(options: Options<Request>) {
     // The check replaces values such as numeric strings.
     if (Object.isFrozen(options)) options = { ...options };
     this.protect = options.mode === 'attempt' ? inAttempt(options) : inTransaction(options);
-    this.#log = options.log;
+    this.idempotencyLog = options.log;
   }
 
   /** Called by NestJS. Contexts other than HTTP pass through unprotected, with a warning for GraphQL. */
   intercept(context: Context, next: Next): Observable<unknown> {
-    if (context.getType() === 'graphql') warnOnce(GRAPHQL, this.#log);
+    if (context.getType() === 'graphql') warnOnce(GRAPHQL, this.idempotencyLog);
     if (context.getType() !== 'http') return next.handle();
     return this.protect(context, next);
   }

@@ -112,3 +112,7 @@ test('attempts that are already stored under such a scope can be reconciled', as
   await resolveAttempt(pool, PROMISE, new PrivateId(1), { status: 201 }, { operation: 'old:v1', note: 'paid' });
   assert.equal((await recoverAttempts(pool, 'old:v1', () => ({ response: new Result('paid') }), 0)).recovered, 1);
 });
+
+test('an error is not an ID, although it has a toString()', async () => {
+  await assert.rejects(consume(pool, 'shop', new Error('no ID'), null, never), { name: 'ConfigurationError' });
+});

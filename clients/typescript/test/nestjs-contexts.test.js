@@ -13,7 +13,11 @@ for (const mode of ['transaction', 'attempt']) {
       const logged = [];
       const log = (error) => logged.push(error.message);
       const options = { pool: new pg.Pool(), mode, scope: () => 'ada', required: true, log };
-      const interceptor = new IdempotencyInterceptor(options);
+      // NestJS copies an instance like this if it injects anything with forwardRef.
+      const interceptor = Object.assign(
+        Object.create(IdempotencyInterceptor.prototype),
+        new IdempotencyInterceptor(options),
+      );
       for (const result of [1, 2]) {
         const results = interceptor.intercept({ getType: () => type }, { handle: () => of(result) });
         assert.equal(await lastValueFrom(results), result);

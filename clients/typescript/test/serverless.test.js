@@ -8,7 +8,7 @@ import { buffer, text } from 'node:stream/consumers';
 import { describe, test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import express from 'express';
-import { attempt, attemptOf, once, RequestMismatchError } from 'pg-idempotency';
+import { attempt, attemptOf, consume, once, RequestMismatchError } from 'pg-idempotency';
 import { captureBody, idempotency, mapErrors } from 'pg-idempotency/express';
 import { fingerprint } from 'pg-idempotency/http';
 import { atEnd, newPool } from './support/database.js';
@@ -131,4 +131,10 @@ test('functionsFramework: a compressed body is compared and limited after decomp
   const zipped = (body) => post(gzipSync(body), { 'content-encoding': 'gzip' });
   assert.deepEqual([await zipped(FIVE), await zipped(FIVE), await zipped(NINE)], ['run 1', 'run 1', 422]);
   assert.equal(await zipped(FIVE.padEnd(101)), 413);
+});
+
+test('lambda: a message whose fingerprint 0.9.0 stored is a duplicate', async () => {
+  const call = async (db, scope, _, id, message, work) => ({ response: await consume(db, scope, id, message, work) });
+  const post = await deploy(lambda, withFunction(call)(counter()));
+  assert.deepEqual([await post(''), await post(FIVE)], [true, false]);
 });

@@ -7,6 +7,7 @@ import { checkName } from '../database/names.js';
 import { endedTransaction } from '../database/shared-transaction/rejection-errors.js';
 import { type Argument, AWAIT_DURABILITY, Call, interval, jsonb, text } from '../database/statements.js';
 import { runCallback } from './callback.js';
+import { orFormer } from './former-request.js';
 import { readOptions } from './option-rules.js';
 import { type Options, RULES } from './options.js';
 
@@ -26,20 +27,24 @@ export async function consume<Tx = ClientBase>(
   options?: Options,
 ): Promise<boolean> {
   const { schema, waitTimeoutMs, durableReplays } = readOptions('consume()', options, RULES);
-  subscriber = checkName('subscriber', subscriber);
-  messageId = checkName('messageId', messageId);
-  const content: Argument = message == null ? ['jsonb', null] : jsonb(message);
-  const args = [text(subscriber), text(messageId), content, interval(waitTimeoutMs)];
-  const accept = new Call(schema, 'accept_message', ACCEPTED, args);
-  return keyedTransaction(database, accept, async (tx, last, { first, began }, query) => {
-    if (!isTrue(first)) {
-      if (durableReplays) await last(AWAIT_DURABILITY, []);
-      return false;
-    }
-    await runCallback(database, 'consume()', () => fn(tx));
-    // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
-    // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
-    if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();
-    return true;
-  });
+  const name = [text(checkName('subscriber', subscriber)), text(checkName('messageId', messageId))];
+  const accept = (sent: unknown) => {
+    const content: Argument = sent == null ? ['jsonb', null] : jsonb(sent);
+    return new Call(schema, 'accept_message', ACCEPTED, [...name, content, interval(waitTimeoutMs)]);
+  };
+  let hasRun = false;
+  const run = (sent: unknown) =>
+    keyedTransaction(database, accept(sent), async (tx, last, { first, began }, query) => {
+      if (!isTrue(first)) {
+        if (durableReplays) await last(AWAIT_DURABILITY, []);
+        return false;
+      }
+      hasRun = true;
+      await runCallback(database, 'consume()', () => fn(tx));
+      // The query fails if fn caught a database error; COMMIT would roll back silently. A custom driver, or a reference
+      // to the client's own method, lets fn end the transaction, so COMMIT must then wait for the comparison.
+      if (BEGAN.read((await query(`SELECT ${BEGAN.sql}`, []))[0]).began !== began) throw endedTransaction();
+      return true;
+    });
+  return orFormer(message, run, () => hasRun);
 }

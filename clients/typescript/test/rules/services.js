@@ -7,6 +7,7 @@
 //   warning       this warning is logged once
 //   rows          the rows after a success
 //   afterFailure  the rows that survive a failed delivery
+import { randomUUID } from 'node:crypto';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { pgTable, text } from 'drizzle-orm/pg-core';
 import { Kysely, PostgresDialect } from 'kysely';
@@ -134,6 +135,12 @@ export const SERVICES = {
       { places: ['route'], manual: 'typescript-transactions.md#what-the-checks-miss', afterFailure: ['log'] },
       { places: CALLBACKS, manual: CALLBACK_RULES, afterFailure: ['log'] },
     ],
+  },
+  'returns a lazy write on the pool from consume() on a separate pool': {
+    run: ({ pool, customer }) =>
+      consume(separatePool, customer, randomUUID(), null, () => drizzle(pool).execute(insert(customer, 'a'))),
+    rows: ['a'],
+    differences: WRITE_ON_POOL,
   },
   'sends mail with attempt()': {
     async run({ tx, pool, customer }) {

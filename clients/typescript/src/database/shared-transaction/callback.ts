@@ -106,8 +106,9 @@ export async function watchPool<T>(database: object, kind: CallbackKind, callbac
   const onWrite = () => (isRunning ? (failure ??= tolerate(wroteOnPool(), console.error)) : undefined);
   const watcher = kind === 'record' ? { pool, onUse, outer: currentWatcher() } : { pool, onUse, onWrite };
   try {
-    // An ORM's query starts only when it is awaited, so that must happen in the watched context.
-    const result = await watched(watcher, async () => await callback());
+    const pending = watched(watcher, callback);
+    // An ORM's query starts only when it is awaited, so that must be watched too, also by the enclosing code.
+    const result = await watched({ ...watcher, outer: currentWatcher() }, async () => await pending);
     if (failure) throw failure;
     return result;
   } catch (error) {
