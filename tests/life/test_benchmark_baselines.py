@@ -12,7 +12,9 @@ pytestmark = pytest.mark.life
 
 # Each script, and the table of its keys. A script with an effect responds with the balance.
 WITH_EFFECT = {"debit_by_hand": "by_hand.debit", "run_statement": "by_hand.record", "run_function": "reserving.record"}
-TABLES = WITH_EFFECT | {"reserve_by_hand": "by_hand.record", "attempt_by_hand": "by_hand.attempt"}
+# These scripts put a replayed response into :stored.
+FUNCTIONS = {"reserve_functions": "reserving.record", "attempt_functions": "reserving.attempt"}
+TABLES = WITH_EFFECT | FUNCTIONS | {"reserve_by_hand": "by_hand.record", "attempt_by_hand": "by_hand.attempt"}
 
 SETUP = """
     INSERT INTO by_hand.account VALUES (1, {balance});
@@ -48,6 +50,7 @@ SCENARIO = r"""
         -c "SELECT sum(balance) FROM (TABLE by_hand.account UNION ALL TABLE reserving.account) AS accounts"
 """
 RECORD = "INSERT INTO responses VALUES (current_setting('application_name'), :response);\n"
+RECORD_EITHER = f"\\if :acquired\n{RECORD}\\else\n{RECORD.replace(':response', ':stored')}\\endif\n"
 # With a balance of 1, a concurrent duplicate finds that the first call has taken the money.
 CASES = [(script, 10) for script in TABLES] + [("debit_by_hand", 1), ("run_function", 1)]
 
@@ -55,7 +58,8 @@ CASES = [(script, 10) for script in TABLES] + [("debit_by_hand", 1), ("run_funct
 @pytest.mark.parametrize("first", ["commits", "rolls_back"])
 @pytest.mark.parametrize(("script", "balance"), CASES)
 def test_benchmark_baseline(sh, database, script, balance, first):
-    (sh.folder / "script").write_text((ROOT / f"tests/bench/scripts/{script}.sql").read_text() + RECORD)
+    record = RECORD_EITHER if script in FUNCTIONS else RECORD
+    (sh.folder / "script").write_text((ROOT / f"tests/bench/scripts/{script}.sql").read_text() + record)
     output = sh.run(SCENARIO, first, SETUP.format(table=TABLES[script], balance=balance))
     *lines, responses, total = output.splitlines()
     errors, responses = dict(line.split(": ", 1) for line in lines), json.loads(responses)
@@ -72,7 +76,7 @@ def test_benchmark_baseline(sh, database, script, balance, first):
         # This duplicate fails, and 'retry' sends it again.
         expected_errors["duplicate"] = 'duplicate key value violates unique constraint "record_pkey"'
         del expected["duplicate"]
-    elif script == "attempt_by_hand" and responses.get("duplicate") == "":
+    elif script.startswith("attempt") and responses.get("duplicate") == "":
         # The duplicate has found the attempt in progress, between its two transactions.
         expected["duplicate"] = ""
 

@@ -137,3 +137,62 @@ BEGIN
     END LOOP;
 END
 $$;
+
+-- The statements of reserve_by_hand.sql and attempt_by_hand.sql as functions, which keep their plans even if the client
+-- prepares nothing.
+CREATE FUNCTION reserving.reserve(
+    p_scope text, p_operation text, p_key text, p_request jsonb,
+    OUT acquired bool, OUT response jsonb, OUT http_status int4
+) LANGUAGE plpgsql AS $$
+DECLARE
+    is_same bool;
+BEGIN
+    INSERT INTO reserving.record (scope, operation, request_key, request)
+    VALUES (p_scope, p_operation, p_key, p_request) ON CONFLICT DO NOTHING;
+    acquired := FOUND;
+    IF NOT acquired THEN
+        SELECT r.request = p_request, r.response, r.http_status INTO STRICT is_same, response, http_status
+          FROM reserving.record AS r WHERE r.scope = p_scope AND r.operation = p_operation AND r.request_key = p_key;
+        PERFORM by_hand.reject() WHERE NOT is_same;
+    END IF;
+END
+$$;
+
+CREATE FUNCTION reserving.complete(p_scope text, p_operation text, p_key text, p_response jsonb, p_status int4)
+RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE reserving.record SET response = p_response, http_status = p_status
+     WHERE scope = p_scope AND operation = p_operation AND request_key = p_key;
+END
+$$;
+
+CREATE TABLE reserving.attempt (LIKE by_hand.attempt INCLUDING ALL);
+CREATE FUNCTION reserving.begin_attempt(
+    p_scope text, p_operation text, p_key text, p_request jsonb,
+    OUT acquired bool, OUT token uuid, OUT response jsonb, OUT http_status int4
+) LANGUAGE plpgsql AS $$
+DECLARE
+    is_same bool;
+BEGIN
+    INSERT INTO reserving.attempt AS a (scope, operation, request_key, request, token, lease_until)
+    VALUES (p_scope, p_operation, p_key, p_request, gen_random_uuid(), clock_timestamp() + interval '1 minute')
+    ON CONFLICT DO NOTHING RETURNING a.token INTO token;
+    acquired := FOUND;
+    IF NOT acquired THEN
+        SELECT a.request = p_request, a.response, a.http_status INTO STRICT is_same, response, http_status
+          FROM reserving.attempt AS a WHERE a.scope = p_scope AND a.operation = p_operation AND a.request_key = p_key;
+        PERFORM by_hand.reject() WHERE NOT is_same;
+    END IF;
+END
+$$;
+
+CREATE FUNCTION reserving.complete_attempt(
+    p_scope text, p_operation text, p_key text, p_token uuid, p_response jsonb, p_status int4
+) RETURNS bool LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE reserving.attempt SET response = p_response, http_status = p_status, lease_until = NULL
+     WHERE scope = p_scope AND operation = p_operation AND request_key = p_key
+       AND token = p_token AND lease_until IS NOT NULL;
+    RETURN FOUND;
+END
+$$;

@@ -21,12 +21,6 @@ BEGIN
 END
 $$;
 
--- The lower limits: the least that stores a key. Their scripts cannot replay, so a retry raises a unique violation.
-CREATE SCHEMA minimal;
-CREATE TABLE minimal.account (LIKE public.account INCLUDING ALL);
-CREATE TABLE minimal.debit (LIKE by_hand.debit INCLUDING ALL);
-CREATE TABLE minimal.record (LIKE by_hand.record INCLUDING ALL);
-
 -- A hand-written inbox, and the effect of a batch of messages.
 CREATE SCHEMA inbox;
 CREATE TABLE inbox.message (LIKE public.accepted_message INCLUDING ALL);
@@ -40,5 +34,5 @@ BEGIN
 END
 $$;
 
-GRANT USAGE ON SCHEMA bare, effect, by_hand, reserving, minimal, inbox TO bench;
-GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA bare, effect, by_hand, reserving, minimal, inbox TO bench;
+GRANT USAGE ON SCHEMA bare, effect, by_hand, reserving, inbox TO bench;
+GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA bare, effect, by_hand, reserving, inbox TO bench;

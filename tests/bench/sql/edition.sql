@@ -1,6 +1,4 @@
--- Gives the SQL edition, in schema edition, its caller and the same rows as the extension.
-GRANT USAGE ON SCHEMA edition TO bench;
-SELECT edition.grant_idempotency('bench_edition', 'use', '{*}');
+-- Gives the SQL edition, in schema edition, the same rows as the extension.
 INSERT INTO edition.account TABLE public.account;
 -- Leaves the same free space as in the other tables of accounts.
 UPDATE edition.account SET balance = balance;

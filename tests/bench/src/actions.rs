@@ -10,8 +10,8 @@ pub struct Action {
     pub baseline: Contender,
     /// Other calls of this project for the same action. They use the tables of `extension` and `edition()`.
     pub variants: &'static [Contender],
-    /// Other hand-written SQL, mostly lower limits that cannot replay.
-    pub other_baselines: &'static [Contender],
+    /// A second baseline for clients that prepare no statements, unless `baseline` is a function already.
+    pub as_functions: Option<Contender>,
 }
 
 impl Action {
@@ -29,13 +29,17 @@ impl Action {
 pub const CPU_BOUND: &str = "CPU-bound";
 pub const DURABLE: &str = "durable";
 pub const REPLAYED: &str = "replayed";
+/// Like `CPU_BOUND`, with statements that are not prepared.
+pub const UNPREPARED: &str = "unprepared";
+
+/// The name of the baseline's second copy, whose ratio to the first shows the error of the method.
+pub const CONTROL: &str = "control";
 
 /// The name of each call starts with one of these.
 pub const EXTENSION: &str = "extension";
 pub const EDITION: &str = "SQL edition";
 
 pub const BARE: Contender = contender("bare UPDATE", "bare_update");
-pub const STORED_RESPONSE: Contender = contender("SELECT by primary key", "replay_minimal");
 
 pub const DEBIT: Action = Action {
     name: "debit",
@@ -45,20 +49,16 @@ pub const DEBIT: Action = Action {
         user: SPI_CALLER,
         ..contender("extension, SPI", "debit_once")
     }],
-    other_baselines: &[contender("statement without replay", "debit_minimal"), BARE],
+    as_functions: None,
 };
 
 const TAKE: &str = "take:v1";
-pub const RUN_FUNCTION: Contender = contender("hand-written function", "run_function").of(TAKE);
 pub const RUN_ONCE: Action = Action {
     name: "run_once",
     extension: contender(EXTENSION, "run_once").of(TAKE),
     baseline: contender("hand-written statement", "run_statement").of(TAKE),
     variants: &[contender("extension, run_sql_once", "run_sql_once").of(TAKE)],
-    other_baselines: &[
-        RUN_FUNCTION,
-        contender("statement without replay", "run_minimal").of(TAKE),
-    ],
+    as_functions: Some(contender("hand-written function", "run_function").of(TAKE)),
 };
 
 // These operations are configured in `contracts.sql`.
@@ -71,7 +71,7 @@ pub const RESERVATION: Action = Action {
     extension: contender(EXTENSION, "reserve").of(RESERVED),
     baseline: contender("hand-written statements", "reserve_by_hand").of(RESERVED),
     variants: &[],
-    other_baselines: &[contender("INSERT without replay", "reserve_minimal").of(RESERVED)],
+    as_functions: Some(contender("hand-written functions", "reserve_functions").of(RESERVED)),
 };
 
 pub const WITH_HISTORY: Contender = contender("extension with history", "attempt").of(RECONCILED);
@@ -82,5 +82,5 @@ pub const ATTEMPT: Action = Action {
     extension: contender(EXTENSION, "attempt").of(UNRECONCILED),
     baseline: contender("hand-written statements", "attempt_by_hand").of(UNRECONCILED),
     variants: &[WITH_HISTORY, EDITION_WITH_HISTORY],
-    other_baselines: &[contender("statements without replay", "attempt_minimal").of(UNRECONCILED)],
+    as_functions: Some(contender("hand-written functions", "attempt_functions").of(UNRECONCILED)),
 };

@@ -9,7 +9,8 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use crate::actions::{
-    Action, ATTEMPT, CPU_BOUND, DEBIT, DURABLE, EDITION, EXTENSION, REPLAYED, RESERVATION, RUN_ONCE,
+    Action, ATTEMPT, CONTROL, CPU_BOUND, DEBIT, DURABLE, EDITION, EXTENSION, REPLAYED, RESERVATION,
+    RUN_ONCE,
 };
 use crate::report::{median, number, range, Rate, Report};
 
@@ -81,6 +82,7 @@ pub fn draw(path: &Path, report: &Report, panels: &[Panel]) -> Result<()> {
              }| {
                 let is_drawn = |rate: &&Rate| {
                     rate.group == *group
+                        && rate.name != CONTROL
                         && contenders.is_none_or(|names| names.contains(&rate.name.as_str()))
                 };
                 let mut rates: Vec<_> = report.rates.iter().filter(is_drawn).collect();

@@ -12,14 +12,7 @@ use crate::Bench;
 const BALANCE: i64 = 1_000_000_000_000;
 
 /// The schemas that have an `account` table. Each contender uses a separate one.
-const ACCOUNTS: [&str; 6] = [
-    "public",
-    "bare",
-    "effect",
-    "by_hand",
-    "reserving",
-    "minimal",
-];
+const ACCOUNTS: [&str; 5] = ["public", "bare", "effect", "by_hand", "reserving"];
 
 /// Creates the roles. They are server-wide, so call this once per run.
 pub fn roles(server: &Server) -> Result<()> {
@@ -47,20 +40,24 @@ pub fn copy(server: &Server, source: &str, name: &str) -> Result<()> {
     )
 }
 
-/// Configures the operations of reservations and attempts, for the edition in that schema.
-pub fn add_contracts(server: &Server, name: &str, schema: &str) -> Result<()> {
-    let contracts = include_str!("../sql/contracts.sql");
-    server.run(name, &format!("SET search_path = {schema};\n{contracts}"))
+const CONTRACTS: &str = include_str!("../sql/contracts.sql");
+
+/// Configures the extension's operations for reservations and attempts.
+pub fn add_contracts(server: &Server, name: &str) -> Result<()> {
+    server.run(name, CONTRACTS)
 }
 
-/// Installs the SQL edition next to the extension, with a copy of its accounts and records.
+/// Installs the SQL edition next to the extension, with its contracts and a copy of its accounts and records.
 pub fn add_edition(server: &Server, name: &str) -> Result<()> {
     let edition = include_str!("../../../sql/hosted/idempotency.sql");
-    server.run(
-        name,
-        &format!("SET idempotency_sql.install_schema = edition;\n{edition}"),
-    )?;
-    add_contracts(server, name, "edition")?;
+    let as_owner = |commands| {
+        let settings = "SET ROLE edition_owner; SET search_path = edition; SET idempotency_sql.install_schema = edition";
+        server.run(name, &format!("{settings};\n{commands}"))
+    };
+    server.run(name, "CREATE SCHEMA edition AUTHORIZATION edition_owner")?;
+    as_owner(edition)?;
+    as_owner(CONTRACTS)?;
+    as_owner("SELECT grant_idempotency('bench_edition', 'use', '{*}')")?;
     server.run(name, include_str!("../sql/edition.sql"))
 }
 
@@ -105,7 +102,6 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
         &format!(
             "SELECT count(debit_once(n, 'replay', 1)) FROM generate_series(1, {accounts}) AS n;
              INSERT INTO by_hand.debit SELECT account_id, request_key, 1, {BALANCE} - 1 FROM request_result;
-             INSERT INTO minimal.debit TABLE by_hand.debit;
              INSERT INTO idempotency_record
                     (scope, operation, request_key, state, request, response, http_status, completed_at)
              SELECT account_id::text, 'take:v1', request_key, 'completed',
@@ -120,16 +116,12 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
             &format!("UPDATE {schema}.account SET balance = balance - 1"),
         )?;
     }
-    copy_records(
-        server,
-        name,
-        &["by_hand.record", "reserving.record", "minimal.record"],
-    )
+    copy_records(server, name, &["by_hand.record", "reserving.record"])
 }
 
 /// Like `seed`, for reservations and attempts.
 pub fn seed_requests(server: &Server, name: &str, scopes: u64) -> Result<()> {
-    add_contracts(server, name, "public")?;
+    add_contracts(server, name)?;
     let keys = format!("generate_series(1, {scopes}) AS n, LATERAL (SELECT n::text, md5(n::text)::uuid) AS k (scope, token)");
     let attempts =
         format!("{keys}, unnest('{{{UNRECONCILED},{RECONCILED}}}'::text[]) AS operation");
@@ -148,7 +140,12 @@ pub fn seed_requests(server: &Server, name: &str, scopes: u64) -> Result<()> {
     copy_records(
         server,
         name,
-        &["by_hand.record", "by_hand.attempt", "minimal.record"],
+        &[
+            "by_hand.record",
+            "by_hand.attempt",
+            "reserving.record",
+            "reserving.attempt",
+        ],
     )
 }
 

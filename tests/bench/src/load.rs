@@ -1,12 +1,12 @@
 //! Runs a load with the server's pgbench, whose low client overhead has little effect on the measurements.
 
 use std::fs;
-use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{bail, Context, Result};
+use anyhow::{Context, Result};
 
+use crate::pgbench::{Done, Latencies, Pgbench};
 use crate::server::{Server, CALLER, EDITION_CALLER};
 
 /// A request's fingerprint and its response, as the HTTP packages store them.
@@ -75,37 +75,11 @@ pub struct Load<'a> {
     pub accounts: u64,
     /// The value of `synchronous_commit`.
     pub synchronous: bool,
+    /// Whether the statements are prepared. Otherwise, the server parses and plans them for each call.
+    pub prepared: bool,
     pub keys: Keys,
     /// The `:response` of reservations and attempts.
     pub response: &'a str,
-}
-
-pub struct Done {
-    pub rate: f64,
-    pub transactions: u64,
-}
-
-/// The latency of each transaction in a run.
-pub struct Latencies(Vec<Latency>);
-
-struct Latency {
-    /// The end time, in seconds since the Unix epoch.
-    ended: f64,
-    milliseconds: f64,
-}
-
-impl Latencies {
-    /// Returns the p99 latency in milliseconds of the transactions that ended between `from` and `to` (Unix time).
-    pub fn p99(&self, from: f64, to: f64) -> Result<f64> {
-        let within = self.0.iter().filter(|one| (from..=to).contains(&one.ended));
-        let mut sorted: Vec<f64> = within.map(|one| one.milliseconds).collect();
-        sorted.sort_by(f64::total_cmp);
-        let place = sorted.len() * 99 / 100;
-        sorted
-            .get(place)
-            .copied()
-            .context("no transaction ended in that time")
-    }
 }
 
 impl Load<'_> {
@@ -117,19 +91,14 @@ impl Load<'_> {
     }
 
     pub fn run(&self, server: &Server, contender: Contender) -> Result<Done> {
-        self.run_with(server, contender, &[])
+        self.start(server, contender, None)?.finish()
     }
 
     /// Like `run`, but returns the latency of each transaction.
     pub fn latencies(&self, server: &Server, contender: Contender) -> Result<Latencies> {
-        let folder = std::env::temp_dir().join(format!("idempotency-bench-{}", std::process::id()));
-        fs::create_dir_all(&folder)
-            .with_context(|| format!("cannot create {}", folder.display()))?;
-        let prefix = format!("--log-prefix={}", folder.join("log").display());
-        let done = self.run_with(server, contender, &["--log", &prefix]);
-        let latencies = done.and_then(|_| read_logs(&folder));
-        fs::remove_dir_all(&folder)?;
-        latencies
+        let log = tempfile::tempdir()?;
+        self.start(server, contender, Some(log.path()))?.finish()?;
+        Latencies::read(log.path())
     }
 
     /// Returns the contender's script, preceded by the commands that choose its account and key.
@@ -151,13 +120,24 @@ impl Load<'_> {
         ))
     }
 
-    fn run_with(&self, server: &Server, contender: Contender, more: &[&str]) -> Result<Done> {
+    /// Starts the load. If `log` names a directory, pgbench logs each transaction there.
+    pub fn start(
+        &self,
+        server: &Server,
+        contender: Contender,
+        log: Option<&Path>,
+    ) -> Result<Pgbench> {
+        let protocol = if self.prepared {
+            "prepared"
+        } else {
+            "extended"
+        };
         let script = self.script(contender)?;
         // More threads than CPUs would only add contention.
         let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
         let mut command = Command::new(&server.pgbench);
         command
-            .args(["--no-vacuum", "--protocol=prepared", "--file=-"])
+            .args(["--no-vacuum", "--protocol", protocol, "--file=-"])
             .arg(format!("--client={}", self.clients))
             .arg(format!("--jobs={}", processors.min(self.clients)))
             .arg("--define=amount=1")
@@ -182,56 +162,11 @@ impl Load<'_> {
                 all.div_ceil(self.clients).max(1)
             )),
         };
-        command.args(more);
-        let mut pgbench = command
-            .arg(self.database)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .with_context(|| format!("cannot run {}", server.pgbench.display()))?;
-        let input = pgbench.stdin.as_mut().context("pgbench has no input")?;
-        input.write_all(script.as_bytes())?;
-        let output = pgbench.wait_with_output()?;
-        let told = String::from_utf8_lossy(&output.stdout);
-        if !output.status.success() {
-            let errors = String::from_utf8_lossy(&output.stderr);
-            bail!("pgbench, {}: {}", contender.name, errors.trim());
+        if let Some(folder) = log {
+            command
+                .args(["--log", "--log-prefix"])
+                .arg(folder.join("log"));
         }
-        Ok(Done {
-            rate: figure(&told, "tps = ")?,
-            transactions: figure(&told, "number of transactions actually processed: ")? as u64,
-        })
+        Pgbench::start(contender.name, command.arg(self.database), &script)
     }
-}
-
-/// Reads pgbench's transaction logs. A line has the client, the transaction number, the latency in microseconds, the
-/// script, and the end time as seconds and microseconds.
-fn read_logs(folder: &Path) -> Result<Latencies> {
-    let mut latencies = Vec::new();
-    for file in fs::read_dir(folder)? {
-        for line in fs::read_to_string(file?.path())?.lines() {
-            let fields: Vec<f64> = line
-                .split(' ')
-                .filter_map(|field| field.parse().ok())
-                .collect();
-            let [_, _, microseconds, _, seconds, fraction, ..] = fields[..] else {
-                bail!("pgbench logged '{line}'");
-            };
-            latencies.push(Latency {
-                ended: seconds + fraction / 1e6,
-                milliseconds: microseconds / 1e3,
-            });
-        }
-    }
-    Ok(Latencies(latencies))
-}
-
-/// Parses the number that follows `label` in pgbench's output.
-fn figure(report: &str, label: &str) -> Result<f64> {
-    let number = report
-        .split_once(label)
-        .and_then(|(_, rest)| rest.split([' ', '/', '\n']).next())
-        .with_context(|| format!("pgbench did not tell '{label}'"))?;
-    Ok(number.parse()?)
 }

@@ -1,7 +1,7 @@
 //! Benchmarks the `idempotency` extension against hand-written and unprotected SQL.
 //!
 //! `make bench` builds the extension, starts a temporary server and runs this program. The benchmarks are in
-//! `measures/`. `actions.rs` lists the contenders, `load.rs` runs pgbench, `rounds.rs` alternates the contenders, and
+//! `measures/`. `actions.rs` lists the contenders, `load.rs` runs pgbench, `turns.rs` and `rounds.rs` alternate them, and
 //! `report.rs` and `chart.rs` write the results. An error in a benchmark fails the run, but a missed performance target
 //! does not.
 
@@ -11,10 +11,12 @@ mod circumstances;
 mod database;
 mod load;
 mod measures;
+mod pgbench;
 mod pool;
 mod report;
 mod rounds;
 mod server;
+mod turns;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -54,7 +56,7 @@ struct Options {
     /// The source revision, to be named in the report.
     #[arg(long, default_value = "")]
     commit: String,
-    /// The duration of one contender's run. A round runs each contender once.
+    /// How long each contender runs in a round.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
     #[arg(long, default_value_t = 4)]
@@ -101,6 +103,7 @@ impl Bench {
             length: Length::Seconds(self.seconds),
             accounts: self.accounts,
             synchronous: false,
+            prepared: true,
             keys: Keys::Random,
             response: RESPONSE,
         }

@@ -1,5 +1,5 @@
-//! Compares contenders in short alternating runs, so that background load affects all of them equally. Ratios are
-//! computed within each round.
+//! Compares contenders in alternating runs, and computes ratios within each round. Where it applies, `turns.rs` is
+//! more precise.
 
 use anyhow::Result;
 
@@ -8,7 +8,7 @@ use crate::report::{Reach, Report};
 use crate::server::Server;
 
 /// One sample per round for each contender.
-pub struct Rounds(Vec<(Contender, Vec<f64>)>);
+pub struct Rounds(pub Vec<(Contender, Vec<f64>)>);
 
 /// Runs each contender once per round, reversing the order after each round.
 pub fn alternate(

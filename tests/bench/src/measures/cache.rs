@@ -34,7 +34,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     };
     database::roles(server)?;
     database::create(server, DATABASE, 0)?;
-    database::add_contracts(server, DATABASE, "public")?;
+    database::add_contracts(server, DATABASE)?;
     let records = fill(server, bench.accounts)?;
     report_sizes(server, report, records)?;
 

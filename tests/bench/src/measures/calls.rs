@@ -3,20 +3,19 @@
 use anyhow::{ensure, Result};
 
 use crate::actions::{
-    Action, ATTEMPT, BARE, CPU_BOUND, DEBIT, DURABLE, REPLAYED, RESERVATION, RUN_FUNCTION,
-    RUN_ONCE, STORED_RESPONSE,
+    Action, ATTEMPT, BARE, CONTROL, CPU_BOUND, DEBIT, DURABLE, REPLAYED, RESERVATION, RUN_ONCE,
+    UNPREPARED,
 };
-use crate::load::{Contender, Keys, Load};
-use crate::report::{Reach, Report};
-use crate::rounds::{self, Rounds};
+use crate::load::{Contender, Keys, Length, Load};
+use crate::report::{median, Reach, Report};
 use crate::server::{NEXT_TRANSACTION, OWNER};
-use crate::{database, Bench, DATABASE};
+use crate::{database, rounds, turns, Bench, DATABASE};
 
 /// The database of reservations and attempts. Each benchmark creates it, because both use `idempotency_record`.
 const REQUESTS: &str = "requests";
 /// The number of scopes or accounts that have records in `REQUESTS` and `HOT`.
 const SEEDED: u64 = 10_000;
-/// The database of an action's variants. Sharing tables would grow them twice as fast as the baseline's.
+/// The database of an action's variants and of the control. Shared tables would grow twice as fast as the others.
 const COPY: &str = "variants";
 const HOT: &str = "hot";
 /// The number of clients that contend for the hot account.
@@ -47,24 +46,19 @@ pub fn attempts(bench: &Bench, report: &mut Report) -> Result<()> {
 
 fn with_effect(bench: &Bench, report: &mut Report, action: &Action) -> Result<()> {
     let load = bench.load(DATABASE);
-    first_calls(bench, report, action, CPU_BOUND, load)?;
+    compare(bench, report, action, CPU_BOUND, load)?;
     let action = Action {
         variants: &[],
         ..*action
     };
-    first_calls(bench, report, &action, DURABLE, load.synchronous())
+    compare(bench, report, &action, DURABLE, load.synchronous())
 }
 
-/// Attempts ignore `synchronous_commit = off`, so only `fsync` takes the disk out of both sides of a comparison.
 fn without_effect(bench: &Bench, report: &mut Report, action: &Action) -> Result<()> {
     let load = bench.load(REQUESTS).synchronous();
-    with_requests(bench, || {
-        bench.server.with_setting("fsync", "off", || {
-            first_calls(bench, report, action, CPU_BOUND, load)
-        })
-    })?;
+    without_fsync(bench, || compare(bench, report, action, CPU_BOUND, load))?;
     // A new database has no writes left that `fsync = off` has kept from the disk.
-    with_requests(bench, || first_calls(bench, report, action, DURABLE, load))
+    with_requests(bench, || compare(bench, report, action, DURABLE, load))
 }
 
 pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
@@ -76,21 +70,69 @@ pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
     };
     let action = Action {
         name: "reservation with a 16 kB response",
-        other_baselines: &[],
         ..RESERVATION
     };
-    with_requests(bench, || {
-        bench.server.with_setting("fsync", "off", || {
-            first_calls(bench, report, &action, CPU_BOUND, load)
-        })
+    without_fsync(bench, || compare(bench, report, &action, CPU_BOUND, load))
+}
+
+pub fn unprepared(bench: &Bench, report: &mut Report) -> Result<()> {
+    let mut measure = |action: Action, load: Load<'_>| {
+        let action = Action {
+            variants: &[],
+            ..action
+        };
+        let load = Load {
+            prepared: false,
+            ..load
+        };
+        compare(bench, report, &action, UNPREPARED, load)
+    };
+    for action in [DEBIT, RUN_ONCE] {
+        measure(action, bench.load(DATABASE))?;
+    }
+    for action in [RESERVATION, ATTEMPT] {
+        without_fsync(bench, || {
+            measure(action, bench.load(REQUESTS).synchronous())
+        })?;
+    }
+    Ok(())
+}
+
+/// A session's first reservation loads code and fills caches. Its time does not include connecting.
+pub fn new_session(bench: &Bench, report: &mut Report) -> Result<()> {
+    const SESSIONS_PER_ROUND: usize = 5;
+    let load = Load {
+        clients: 1,
+        length: Length::Transactions(50),
+        prepared: false,
+        ..bench.load(REQUESTS).synchronous()
+    };
+    without_fsync(bench, || {
+        bench.server.settle(REQUESTS)?;
+        for _ in 0..bench.rounds * SESSIONS_PER_ROUND {
+            for call in [
+                RESERVATION.extension,
+                RESERVATION.edition(),
+                RESERVATION.baseline,
+            ] {
+                let times = load.latencies(&bench.server, call)?.between(0.0, f64::MAX);
+                report.sample("a session's first reservation", call.name, "ms", times[0]);
+                report.sample(
+                    "its later reservations",
+                    call.name,
+                    "ms",
+                    median(&times[1..]),
+                );
+            }
+        }
+        Ok(())
     })
 }
 
 pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
-    let mut measure = |action: Action, other_baselines, load: Load<'_>| {
+    let mut measure = |action: Action, load: Load<'_>| {
         let action = Action {
             variants: &[],
-            other_baselines,
             ..action
         };
         let load = Load {
@@ -100,22 +142,20 @@ pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
         let transactions = || bench.server.number(load.database, NEXT_TRANSACTION);
         let before = transactions()?;
         compare(bench, report, &action, REPLAYED, load)?;
-        // Autovacuum can use a few transaction IDs, but a missing record would cost one per scope.
+        // ANALYZE uses a transaction ID for each table, but a missing record would cost one per scope.
         let used = transactions()? - before;
-        ensure!(used < 100, "{}: {used} retries wrote", action.name);
+        ensure!(used < 500, "{}: {used} retries wrote", action.name);
         Ok(())
     };
-    bench.server.settle(DATABASE)?;
-    measure(DEBIT, &[STORED_RESPONSE], bench.load(DATABASE))?;
-    measure(RUN_ONCE, &[RUN_FUNCTION], bench.load(DATABASE))?;
+    measure(DEBIT, bench.load(DATABASE))?;
+    measure(RUN_ONCE, bench.load(DATABASE))?;
     with_requests(bench, || {
         let load = Load {
             accounts: SEEDED,
             ..bench.load(REQUESTS)
         };
-        bench.server.settle(REQUESTS)?;
-        measure(RESERVATION, &[], load)?;
-        measure(ATTEMPT, &[], load)
+        measure(RESERVATION, load)?;
+        measure(ATTEMPT, load)
     })
 }
 
@@ -151,24 +191,13 @@ fn with_requests(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()>
     result
 }
 
-fn first_calls(
-    bench: &Bench,
-    report: &mut Report,
-    action: &Action,
-    mode: &str,
-    load: Load<'_>,
-) -> Result<()> {
-    bench.server.settle(load.database)?;
-    if action.variants.is_empty() {
-        return compare(bench, report, action, mode, load);
-    }
-    database::copy(&bench.server, load.database, COPY)?;
-    let result = compare(bench, report, action, mode, load);
-    database::drop(&bench.server, COPY)?;
-    result
+/// Like `with_requests`. Attempts ignore `synchronous_commit = off`, so only `fsync` takes the disk out of both sides of
+/// a comparison.
+fn without_fsync(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    with_requests(bench, || bench.server.with_setting("fsync", "off", work))
 }
 
-/// Reports each contender's rate, and the ratio of each call to each baseline.
+/// Reports each contender's rate, the ratio of each call to each baseline, and the control.
 fn compare(
     bench: &Bench,
     report: &mut Report,
@@ -176,24 +205,35 @@ fn compare(
     mode: &str,
     load: Load<'_>,
 ) -> Result<()> {
-    let rounds = rates(bench, action, load)?;
-    let group = action.group(mode);
+    let editions = [action.extension, action.edition()];
+    let mut baselines = vec![action.baseline];
+    if !load.prepared {
+        baselines.extend(action.as_functions);
+    }
+    let control = Contender {
+        name: CONTROL,
+        ..action.baseline
+    };
+    let in_copy = Load {
+        database: COPY,
+        ..load
+    };
+    let mut contenders = vec![(control, in_copy)];
+    contenders.extend(editions.iter().chain(&baselines).map(|it| (*it, load)));
+    contenders.extend(action.variants.iter().map(|it| (*it, in_copy)));
+
+    bench.server.settle(load.database)?;
+    database::copy(&bench.server, load.database, COPY)?;
+    let rounds = turns::rates(bench, &contenders);
+    database::drop(&bench.server, COPY)?;
+
+    let (rounds, group) = (rounds?, action.group(mode));
     rounds.tell(report, &group, "/s");
-    for baseline in [&[action.baseline], action.other_baselines].concat() {
-        for call in [&[action.extension, action.edition()], action.variants].concat() {
-            rounds.compare(report, &group, call, baseline);
+    rounds.compare(report, &group, control, action.baseline);
+    for baseline in baselines {
+        for call in editions.iter().chain(action.variants) {
+            rounds.compare(report, &group, *call, baseline);
         }
     }
     Ok(())
-}
-
-fn rates(bench: &Bench, action: &Action, load: Load<'_>) -> Result<Rounds> {
-    // The baseline runs between the editions, so that each ratio has similar background load on both sides.
-    let main = [action.extension, action.baseline, action.edition()];
-    let contenders: Vec<Contender> = [action.other_baselines, &main, action.variants].concat();
-    rounds::rates_at(&contenders, bench.rounds, |contender| {
-        let is_variant = action.variants.iter().any(|it| it.name == contender.name);
-        let database = if is_variant { COPY } else { load.database };
-        (&bench.server, Load { database, ..load })
-    })
 }

@@ -64,6 +64,8 @@ pub const MEASURES: &[Measure] = &[
     ),
     measure("attempts", "begin and complete an attempt", calls::attempts),
     measure("replay", "replays", calls::replays),
+    measure("unprepared", "unprepared statements", calls::unprepared),
+    measure("session", "a new session's first call", calls::new_session),
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", calls::hot),
     measure(

@@ -22,7 +22,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     // A page that is written after this checkpoint needs no full-page image until the next one.
     server.run("postgres", "CHECKPOINT")?;
     database::create(server, DATABASE, ACCOUNTS)?;
-    database::add_contracts(server, DATABASE, "public")?;
+    database::add_contracts(server, DATABASE)?;
     database::add_edition(server, DATABASE)?;
     // Free space in the accounts' pages gives every effect a HOT update, whichever contender has used them before.
     server.run(
