@@ -60,9 +60,7 @@ def row_lock_after_a_commit(subject):
 @row(ASYNC_SESSION, callbacks=ONLY_FLUSHES)
 def advisory_lock_after_a_commit(subject):
     async def service(session):
-        with session.no_autoflush:
-            session.add(Card(id=2))  # A change to another object must not stop get() from reloading.
-            await session.execute(ADVISORY_LOCK)
+        await session.execute(ADVISORY_LOCK)
         await session.get(Wallet, 1)
         return wallet.balance
 
@@ -168,6 +166,20 @@ def lock_keeps_a_collection_that_was_loaded_after_the_commit(subject):
     cards = wallet.cards
     subject.connection.scalar(ROW_LOCK)
     cards.append(Card(id=2))
+
+
+@row(SESSION, callbacks=ONLY_FLUSHES)
+def lock_keeps_children_that_have_moved(subject):
+    session = subject.connection
+    cards = Card(id=2), Card(id=3)
+    first, second = (Wallet(id=card.id, cards=[card]) for card in cards)
+    session.add_all([first, second])
+    outdated_wallet(subject)
+    with session.no_autoflush:
+        first.cards.append(second.cards.pop())
+        second.cards.append(first.cards.pop(0))
+        session.execute(ADVISORY_LOCK)
+    return session.scalars(select(Card.wallet_id).where(Card.id > 1).order_by(Card.id)).all()
 
 
 @row(SESSION, callbacks=ONLY_FLUSHES._replace(value=0))

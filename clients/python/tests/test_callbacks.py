@@ -21,7 +21,7 @@ RESET = """DELETE FROM orders; DELETE FROM card; DELETE FROM wallet;
            INSERT INTO wallet VALUES (1, 0, 1); INSERT INTO card VALUES (1, 'first', 1)"""
 # Another worker credits multiples of 10.
 WRITES = """SELECT (SELECT count(*) FROM orders), ARRAY(SELECT card::text FROM card ORDER BY id), balance % 10, name
-              FROM wallet"""
+              FROM wallet WHERE id = 1"""
 
 
 @pytest.fixture(scope="module", autouse=True)

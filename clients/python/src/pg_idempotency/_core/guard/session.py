@@ -49,6 +49,8 @@ class CallbackSession:
         if not self.stale:
             return
         session, deleted = self._session, self._session.deleted
+        # A child that has moved is not modified, but expiring all of it would make the flush take it for an orphan.
+        has_changes = bool(session.new or session.dirty or deleted)
         for state, kept in list(self.stale.items()):
             instance = state.object
             if instance is None or instance in deleted or not state.persistent or state.session is not session:
@@ -59,7 +61,7 @@ class CallbackSession:
             if names := state.unmodified - kept:
                 session.expire(instance, names)
             # get() reloads only a wholly expired object. This cannot cascade, now that its relationships are unloaded.
-            if not state.modified and not kept:
+            if not has_changes and not kept:
                 session.expire(instance)
         self.stale.clear()
 
