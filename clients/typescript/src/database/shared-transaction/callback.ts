@@ -5,7 +5,7 @@ import type { Step, StepResult } from '../batch.js';
 import type { Row } from '../columns.js';
 import { isPool, type Query } from '../connection.js';
 import { takesSessionLock } from '../sql-text/access.js';
-import { textOf } from '../sql-text/commands.js';
+import { type Statement, textOf } from '../sql-text/commands.js';
 import { sharedClient } from './client.js';
 import { tolerate } from './late-queries.js';
 import { currentWatcher, prepareWatching, unwatched, watched } from './other-connections.js';
@@ -16,6 +16,7 @@ import { SharedTransaction } from './transaction.js';
 const SESSION_LOCK =
   'a callback took a session-level advisory lock; if it unlocks before the commit, the next holder does not see its ' +
   'writes; use pg_advisory_xact_lock instead (docs/troubleshooting.md#a-lock-ends-before-the-commit)';
+const warnOfLock = (query: Statement) => takesSessionLock(textOf(query)) && unwatched(() => warnOnce(SESSION_LOCK));
 
 // A test's fake timers may replace the method later.
 const nextTick = process.nextTick.bind(process);
@@ -39,7 +40,7 @@ export async function supervise<T>(
 ): Promise<T> {
   const { client, blocks } = transaction;
   const tx = sharedClient(transaction, 'callback');
-  transaction.onQuery = (statement) => takesSessionLock(textOf(statement)) && unwatched(() => warnOnce(SESSION_LOCK));
+  transaction.onQuery = warnOfLock;
   let verified = 0; // How many of the callback's statements precede the package's latest one.
   const query: Query = (text, values) =>
     transaction.enqueue(async () => {
