@@ -4,6 +4,7 @@
 . tests/cluster/load.sh
 join_nodes "${WORKERS[0]}"
 create_extension
+PGUSER=keeper setup -c 'REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC'
 PGOPTIONS='-c citus.shard_count=4' distribute
 create_ledger
 PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'use', '{*}'), define_operation('load:v1', max_key_bytes => 20)"

@@ -15,6 +15,7 @@ create_release() {
     install -m 644 "tests/upgrade/$release/idempotency--$release.sql" "$SCRIPTS"
     PGUSER=keeper setup -c "CREATE EXTENSION idempotency SCHEMA idempotency VERSION '$release'"
 }
+update() { sed -n '/^BEGIN;/,/^COMMIT;/p' docs/upgrade.md | grep . | setup; }
 # check_calls WHEN: repeats one debit, and adds five keys: one request, and an attempt through each node.
 check_calls() {
     for node in "${NODES[@]}"; do
@@ -34,8 +35,13 @@ for release in 0.2.0 0.1.0; do
     PGUSER=keeper on_every_node -c "SELECT define_operation('op:v1', retention => '30 days')"
     check_calls 'before the update'
 
-    if [ $release = 0.1.0 ]; then manual_sql 'Update from 0.1.0' | setup; fi
-    PGUSER=keeper setup -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()'
+    # As docs/earlier-versions.md says, the updates up to 0.3.0 commit one by one.
+    if [ $release = 0.1.0 ]; then
+        manual_sql 'Update from 0.1.0' | setup
+        setup -c "ALTER EXTENSION idempotency UPDATE TO '0.2.0'"
+    fi
+    setup -c "ALTER EXTENSION idempotency UPDATE TO '0.3.0'"
+    update
     check 'all 4 nodes are updated' '4 t' "$(on_every_node \
         -c "SELECT installed_version = default_version FROM pg_available_extensions WHERE name = 'idempotency'" | tally)"
     check_calls 'after the update'
@@ -55,7 +61,7 @@ for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0; do
         grant_idempotency('app', 'use', '{*}'), grant_idempotency('app', 'read', '{*}')"
     check_calls 'before the update'
 
-    setup -1 -c 'ALTER EXTENSION idempotency UPDATE' -c 'SELECT idempotency_sync_grants()'
+    update
     check_calls 'after the update'
     for node in "${NODES[@]}"; do
         check 'the views list the keys of both rounds' 'keys=11 attention=0' "$(PGUSER=app named on "$node" \

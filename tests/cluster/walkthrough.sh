@@ -2,14 +2,15 @@
 # The set-up in docs/citus.md works, and the mistakes that it warns of have the results that it states.
 . tests/cluster/nodes.sh
 create_cluster
+# The manual's steps get neither the other tests' search_path nor their grant.
+PGUSER=keeper setup -c 'REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC'
+set_path() { on_every_node -c 'SET citus.enable_ddl_propagation = off' -c "ALTER DATABASE spread SET search_path = $1"; }
+set_path public
 distribute
 as_app() { PGUSER=app run "$@"; }
 
 # In the manual's example, tenant 7 buys a lamp through run_once.
-manual_sql 'Example: tables' | setup
-manual_sql 'Example: effect' | setup
-setup -c 'GRANT SELECT, INSERT ON purchase, product TO app' -c 'INSERT INTO account VALUES (7, 1000)'
-as_keeper -c "$(manual_sql 'Example: contract')" -c "SELECT grant_idempotency('app', 'use', '{*}')"
+for step in tables effect contract access; do manual_sql "Example: $step" | PGUSER=keeper setup; done
 call=$(manual_sql 'Example: call')
 check_match 'the call is delegated' 'Node: host' "$(as_app -c "EXPLAIN $call")"
 check 'the first call is not a replay' f "$(as_app -c "$call")"
@@ -17,7 +18,9 @@ check 'all 4 nodes replay the call' '4 t' "$(PGUSER=app on_every_node -c "$call"
 check 'the effect has run once' '7|lamp' "$(run -c 'SELECT tenant_id, item FROM purchase')"
 
 # Three mistakes: a table that is colocated with account by default, a serial column, and JSON that is built in RETURNING.
+set_path 'public, idempotency'
 setup <<'SQL'
+INSERT INTO account VALUES (7, 1000);
 CREATE TABLE by_default (tenant_id bigint);
 SELECT create_distributed_table('by_default', 'tenant_id');
 CREATE TABLE numbered (tenant_id bigint, id serial);
