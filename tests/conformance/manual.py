@@ -7,11 +7,11 @@ import subprocess
 from support import HERE
 
 
-def run_block(heading, folder=None, **variables):
+def run_block(heading, **variables):
     """Runs the first shell block after the heading that starts with these words, and returns its output."""
     text = (HERE.parents[1] / "docs/http.md").read_text().partition(f"# {heading}")[2]
     command = ["sh", "-ec", re.search(r"(?ms)^```sh\n(.*?)^```$", text)[1]]
-    return subprocess.check_output(command, cwd=folder, env=os.environ | variables, text=True, timeout=600)
+    return subprocess.check_output(command, env=os.environ | variables, text=True, timeout=600)
 
 
 def send_twice(url, customer):

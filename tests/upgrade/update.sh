@@ -56,11 +56,13 @@ SELECT count(*) FROM explain_request('shop', 'plain:v1', 'p-1');
 SQL
 }
 check_update() {
-    local database=$1 updater=$2 owner=$3 fresh=$4 before
+    local database=$1 updater=$2 owner=$3 fresh=$4 before advice='SELECT public.idempotency_sync_grants();'
+    # No access level has gained a function or view since 0.9.0.
+    if [[ $EARLIER != 0.[1-8].0 ]]; then advice=''; fi
     before=$(results_for_roles "$database")
     update_as "$database" "$updater"
     check "$database: each role gets the same results as before" "$before" "$(results_for_roles "$database")"
-    check "$database: the owner is advised to grant the new privileges" 'SELECT public.idempotency_sync_grants();' \
+    check "$database: the owner is advised to grant any new privileges" "$advice" \
         "$(sql -d "$database" -U "$owner" -c 'SELECT next_statement FROM verify_idempotency()')"
     sync_grants -d "$database" -U "$owner"
     check_catalogs "$database" "$fresh"

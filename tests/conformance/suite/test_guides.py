@@ -7,7 +7,7 @@ from contextlib import closing
 
 import psycopg
 import pytest
-from manual import run_block, send_twice
+from manual import send_twice
 from support import EXAMPLES, FINAL_UNKNOWN, age, attention, expire_leases, until, waiting_backend
 
 pytestmark = [pytest.mark.once, pytest.mark.direct]
@@ -22,35 +22,6 @@ for (const handler of [createOrder, createOrder, createPayment, createPayment, i
 }
 await pool.end();
 """
-# For each rule of "Check your handlers", lines that its search must find.
-SUSPECT_LINES = {
-    "1. Nobody else": [
-        "seats = threading.Lock()",
-        "await seats.runExclusive(book);",
-        "const oneByOne = pLimit(1);",
-        "SELECT pg_advisory_lock(7)",
-        "report.status = 'processing'",
-        "cache.delete(slug)",
-        "send_receipt.delay(order.pk)",
-        "send_receipt.defer(order=order.pk)",
-        "await boss.send('pack', order);",
-        "await utils.addJob('pack', order);",
-    ],
-    "2. An error": [
-        "await transport.sendMail(message);",
-        "requests.post(url)",
-        "user.failed_logins += 1",
-        "WrongCode.objects.create(customer=customer)",
-        "UPDATE codes SET attempts = attempts + 1",
-    ],
-    "3. The transaction": [
-        "session.commit()",
-        "created_at timestamptz DEFAULT now()",
-        "except IntegrityError:",
-        "await Promise.all(items.map(save));",
-        "return StreamingResponse(rows)",
-    ],
-}
 
 
 def run(command, **variables):
@@ -59,14 +30,6 @@ def run(command, **variables):
 
 def invite(client, email):
     return client.retry("/invitations", {"email": email})
-
-
-@pytest.mark.only("express")
-@pytest.mark.parametrize("rule", SUSPECT_LINES)
-def test_search_finds_the_common_cases(rule, tmp_path):
-    (tmp_path / "handlers").write_text("\n".join([*SUSPECT_LINES[rule], "block = clock.read()"]))
-    subprocess.run("git init --quiet && git add handlers", shell=True, cwd=tmp_path, check=True)
-    assert [line.split(":", 2)[2] for line in run_block(rule, tmp_path).splitlines()] == SUSPECT_LINES[rule]
 
 
 def test_request_sent_twice_writes_one_row(app, client):

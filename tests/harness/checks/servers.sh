@@ -41,7 +41,7 @@ check 'the error for 16 suggests conda' 'PG_CONFIG,apt repository,micromamba' "$
 
 setup_tools() { :; }
 cron_package() { :; }
-setup_output() (MACHINE=$1 && choose_servers && servers_setup 2>&1)
+setup_output() (MACHINE=$1 && choose_servers --pg 15 && servers_setup '' 2>&1)
 check_match 'a user who cannot install a server is told about conda' 'without root.*conda' "$(setup_output 'apt-get 15')"
 check 'a user who has a server is not told about conda' '' "$(setup_output 'apt-get 15 installed')"
 
