@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -22,7 +23,10 @@ pub struct Done {
 impl Pgbench {
     /// Runs `command`, which reads `script` from its standard input. Errors contain `name`.
     pub fn start(name: &'static str, command: &mut Command, script: &str) -> Result<Self> {
+        // When the shell that started the benchmark exits, the kernel sends SIGHUP to the benchmark's process group if
+        // that has a paused member.
         let process = command
+            .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
