@@ -73,6 +73,10 @@ pub const RESERVATION: Action = Action {
     variants: &[],
     as_functions: Some(contender("hand-written functions", "reserve_functions").of(RESERVED)),
 };
+pub const LARGE: Action = Action {
+    name: "reservation with a 16 kB response",
+    ..RESERVATION
+};
 
 pub const WITH_HISTORY: Contender = contender("extension with history", "attempt").of(RECONCILED);
 pub const EDITION_WITH_HISTORY: Contender = WITH_HISTORY.in_edition("SQL edition with history");

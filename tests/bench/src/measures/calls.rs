@@ -3,8 +3,8 @@
 use anyhow::{ensure, Result};
 
 use crate::actions::{
-    Action, ATTEMPT, BARE, CONTROL, CPU_BOUND, DEBIT, DURABLE, REPLAYED, RESERVATION, RUN_ONCE,
-    UNPREPARED,
+    Action, ATTEMPT, BARE, CONTROL, CPU_BOUND, DEBIT, DURABLE, LARGE, REPLAYED, RESERVATION,
+    RUN_ONCE, UNPREPARED,
 };
 use crate::load::{Contender, Keys, Length, Load};
 use crate::report::{median, Reach, Report};
@@ -12,7 +12,7 @@ use crate::server::{NEXT_TRANSACTION, OWNER};
 use crate::{database, rounds, turns, Bench, DATABASE};
 
 /// The database of reservations and attempts. Each benchmark creates it, because both use `idempotency_record`.
-const REQUESTS: &str = "requests";
+pub const REQUESTS: &str = "requests";
 /// The number of scopes or accounts that have records in `REQUESTS` and `HOT`.
 const SEEDED: u64 = 10_000;
 /// The database of an action's variants and of the control. Shared tables would grow twice as fast as the others.
@@ -62,17 +62,16 @@ fn without_effect(bench: &Bench, report: &mut Report, action: &Action) -> Result
 }
 
 pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
-    let mut session = bench.server.session("postgres", OWNER)?;
-    let response: String = session.query_one(LARGE_RESPONSE, &[])?.get(0);
     let load = Load {
-        response: &response,
+        response: &large_response(bench)?,
         ..bench.load(REQUESTS).synchronous()
     };
-    let action = Action {
-        name: "reservation with a 16 kB response",
-        ..RESERVATION
-    };
-    without_fsync(bench, || compare(bench, report, &action, CPU_BOUND, load))
+    without_fsync(bench, || compare(bench, report, &LARGE, CPU_BOUND, load))
+}
+
+pub fn large_response(bench: &Bench) -> Result<String> {
+    let mut session = bench.server.session("postgres", OWNER)?;
+    Ok(session.query_one(LARGE_RESPONSE, &[])?.get(0))
 }
 
 pub fn unprepared(bench: &Bench, report: &mut Report) -> Result<()> {
@@ -181,7 +180,7 @@ pub fn hot(bench: &Bench, report: &mut Report) -> Result<()> {
     database::drop(&bench.server, HOT)
 }
 
-fn with_requests(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()> {
+pub fn with_requests(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let server = &bench.server;
     database::create(server, REQUESTS, 0)?;
     let result = database::seed_requests(server, REQUESTS, SEEDED)
@@ -193,7 +192,7 @@ fn with_requests(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()>
 
 /// Like `with_requests`. Attempts ignore `synchronous_commit = off`, so only `fsync` takes the disk out of both sides of
 /// a comparison.
-fn without_fsync(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()> {
+pub fn without_fsync(bench: &Bench, work: impl FnOnce() -> Result<()>) -> Result<()> {
     with_requests(bench, || bench.server.with_setting("fsync", "off", work))
 }
 

@@ -7,6 +7,7 @@ mod cluster;
 mod growth;
 mod import;
 mod memory;
+mod method;
 mod multixacts;
 mod pooler;
 mod positions;
@@ -41,6 +42,9 @@ const fn measure(
 /// The benchmark that needs different server settings, and is therefore not part of a complete run.
 pub const STEADY: &str = "steady";
 
+/// The slow check of the method, which is not part of a complete run either.
+pub const METHOD: &str = "method";
+
 /// Names of earlier releases, which a script may still pass.
 pub const RETIRED: &[&str] = &[
     "async",
@@ -66,6 +70,11 @@ pub const MEASURES: &[Measure] = &[
     measure("replay", "replays", calls::replays),
     measure("unprepared", "unprepared statements", calls::unprepared),
     measure("session", "a new session's first call", calls::new_session),
+    measure(
+        METHOD,
+        "short turns against uninterrupted runs (runs only when named)",
+        method::run,
+    ),
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", calls::hot),
     measure(

@@ -1,0 +1,74 @@
+//! Checks whether short turns change a ratio. The control cannot show that, because they affect both of its sides alike.
+
+use anyhow::Result;
+
+use super::calls::{large_response, with_requests, without_fsync, REQUESTS};
+use crate::actions::{
+    Action, ATTEMPT, CPU_BOUND, DEBIT, DURABLE, LARGE, REPLAYED, RESERVATION, RUN_ONCE,
+};
+use crate::load::{Keys, Load};
+use crate::report::{Reach, Report};
+use crate::{rounds, turns, Bench, DATABASE};
+
+/// The methods alternate too, because a ratio depends on the tables' size and on the host's other guests.
+const ALTERNATIONS: usize = 3;
+/// Uninterrupted runs vary more, so they get this many times the rounds.
+const MORE_ROUNDS: usize = 3;
+
+pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
+    let mut measure =
+        |action: &Action, mode, load: Load<'_>| compare(bench, report, action, mode, load);
+    let load = bench.load(DATABASE);
+    for action in [DEBIT, RUN_ONCE] {
+        measure(&action, CPU_BOUND, load)?;
+        measure(&action, DURABLE, load.synchronous())?;
+    }
+    let keys = Keys::Seeded;
+    measure(&RUN_ONCE, REPLAYED, Load { keys, ..load })?;
+
+    let load = bench.load(REQUESTS).synchronous();
+    for action in [RESERVATION, ATTEMPT] {
+        without_fsync(bench, || measure(&action, CPU_BOUND, load))?;
+        with_requests(bench, || measure(&action, DURABLE, load))?;
+    }
+    let response = &large_response(bench)?;
+    without_fsync(bench, || {
+        measure(&LARGE, CPU_BOUND, Load { response, ..load })
+    })
+}
+
+fn compare(
+    bench: &Bench,
+    report: &mut Report,
+    action: &Action,
+    mode: &str,
+    load: Load<'_>,
+) -> Result<()> {
+    let contenders = [action.extension, action.baseline, action.edition()];
+    let (mut short, mut long) = (Vec::new(), Vec::new());
+    for _ in 0..ALTERNATIONS {
+        bench.server.settle(load.database)?;
+        short.push(turns::rates(bench, &contenders.map(|it| (it, load)))?);
+        long.push(rounds::rates(
+            &bench.server,
+            load,
+            &contenders,
+            bench.rounds * MORE_ROUNDS,
+        )?);
+    }
+    for call in [action.extension, action.edition()] {
+        for (method, runs) in [("short turns", &short), ("uninterrupted", &long)] {
+            let name = format!(
+                "{}, {method}: {} / {}",
+                action.group(mode),
+                call.name,
+                action.baseline.name
+            );
+            let ratios = runs
+                .iter()
+                .flat_map(|run| run.ratios(call, action.baseline));
+            report.figure(name, Reach::Told, ratios.collect());
+        }
+    }
+    Ok(())
+}
