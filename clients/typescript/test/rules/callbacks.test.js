@@ -162,3 +162,12 @@ test("the record of an attempt on a separate pool cannot write on the enclosing 
   await assert.rejects(consume(pool, customer, 'm', null, charge), /wrote on another connection/);
   assert.deepEqual(await items(customer), []);
 });
+
+test('a record runs on a frozen wrapper of a pool', async () => {
+  const customer = randomUUID();
+  const methods = ['connect', 'query', 'on'].map((name) => [name, (...args) => pool[name](...args)]);
+  const frozen = Object.freeze({ ...Object.fromEntries(methods), totalCount: 0, idleCount: 0, waitingCount: 0 });
+  const record = (tx) => tx.query(insert(customer, 'a'));
+  const { response } = await attempt(frozen, customer, 'charge:v1', 'k', {}, () => 'paid', { record });
+  assert.deepEqual([response, await items(customer)], ['paid', ['a']]);
+});
