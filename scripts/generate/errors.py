@@ -5,6 +5,7 @@ import re
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,7 @@ def conditions(root: Path) -> Iterator[dict[str, Any]]:
         yield from tomllib.loads(limits.substitute(path.read_text(encoding="utf-8"), root))["condition"]
 
 
+@cache
 def load(root: Path) -> dict[str, Error]:
     """Return the errors by name."""
     errors: dict[str, Error] = {}

@@ -4,6 +4,7 @@ import textwrap
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 SOURCE = "sql/limits.toml"
@@ -38,6 +39,7 @@ class Limit:
     rows: list[str] = field(default_factory=list)
 
 
+@cache
 def load(root: Path) -> list[Limit]:
     """Return the limits in the order of the source."""
     tables = tomllib.loads((root / SOURCE).read_text(encoding="utf-8"))

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -66,6 +67,7 @@ def without_comments(script: str) -> str:
     return re.sub(r"^\s*--.*\n", "", script, flags=re.MULTILINE)
 
 
+@cache
 def tokens(text: str) -> tuple[str, ...]:
     """Return the tokens of a statement, so that layout and comments outside quotes do not count as differences."""
     result: list[str] = []
@@ -97,6 +99,7 @@ def argument_types(text: str) -> str:
     return ", ".join(words[position] for words in parameters if words and words[0] != "OUT")
 
 
+@cache
 def parse(text: str) -> Statement | None:
     """Return None for a statement that defines nothing, such as COMMENT or SELECT."""
     head = HEAD.match(text)
