@@ -61,7 +61,7 @@ python_packages() {
     have_pip || need pip3=python3-pip
     install_as "$file" python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary=:all: \
         --upgrade --target packages -r "$file"
-    export PYTHONPATH=$CLIENTS_CACHE/packages PYTHONDONTWRITEBYTECODE=1
+    export PYTHONPATH=$CLIENTS_CACHE/packages PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE=''
 }
 # Installs the packages of package-lock.json, and copies the programs next to node_modules so that Node.js finds them.
 node_packages() {

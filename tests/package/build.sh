@@ -13,9 +13,7 @@ remove_extension "$PG_CONFIG"
 # In a container, another user may own the tree, which Git rejects by default.
 export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=safe.directory GIT_CONFIG_VALUE_0='*'
 # Optimizing takes minutes, and does not affect the installation.
-if [ "${LONG:-}" != 1 ]; then
-    export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
-fi
+if [ "${LONG:-}" != 1 ]; then export CARGO_PROFILE_RELEASE_OPT_LEVEL=0; fi
 
 origin=$TARGET/package/origin.git
 tree=$(export GIT_INDEX_FILE=$OUT/index && git add --all && git write-tree)

@@ -65,7 +65,7 @@ features = ["form", "http1", "json", "multipart", "query", "tokio"]
 debug = false
 incremental = false
 TOML
-    cargo run --quiet -- "$1"
+    cargo run --quiet --config "$root/.cargo/config.toml" -- "$1"
 }
 run_shop from_package "path = \"$work/packaged\""
 run_shop from_git "git = \"file://$work/origin\""
