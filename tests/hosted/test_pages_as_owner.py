@@ -1,5 +1,6 @@
 """An ordinary owner of a database can follow the manual's first steps, and its procedures for the tables."""
 
+import json
 import re
 
 import pytest
@@ -52,3 +53,10 @@ def test_empty_the_tables(sh, edition):
     first = query(sh, calls)
     query(sh, *steps("drivers", "Tests that empty all tables"))
     assert query(sh, calls) == first
+
+
+def test_find_stored_credentials(sh, edition):
+    for key, header in ("harmless", "x-cookie: 1"), ("exposed", "x-middleware-set-cookie: session=1"):
+        response = json.dumps({"version": 1, "body": "", "headers": ["location: /", header]})
+        query(sh, f"SELECT FROM run_sql_once('ada', 'http:v1', '{key}', '{response}', 'SELECT $1')")
+    assert query(sh, *steps("earlier-versions", "Credentials in earlier records")) == "ada|http:v1|exposed"
