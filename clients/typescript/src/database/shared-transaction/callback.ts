@@ -99,8 +99,8 @@ export async function watchPool<T>(database: object, kind: CallbackKind, callbac
   const given = driverPools.get(database) ?? (isPool(database) ? database : undefined);
   if (!given || isInRequest(given)) return await callback(); // A route watches its own pool.
   const pool = originalPool(given);
-  // Watching a frozen pool throws, which must not cost an attempt its outcome.
-  if (kind !== 'record' || !Object.isFrozen(pool)) prepareWatching(pool);
+  // Watching a frozen or sealed pool can throw, which must not cost an attempt its outcome.
+  if (kind !== 'record' || Object.isExtensible(pool)) prepareWatching(pool);
   let failure: Error | undefined;
   let isRunning = true;
   // The application may log warnings through the same pool.
