@@ -165,7 +165,7 @@ test("the record of an attempt on a separate pool cannot write on the enclosing 
 
 test('a record runs on a frozen wrapper of a pool', async () => {
   const customer = randomUUID();
-  const methods = ['connect', 'query', 'on'].map((name) => [name, (...args) => pool[name](...args)]);
+  const methods = ['connect', 'query', 'on', 'listeners'].map((name) => [name, (...args) => pool[name](...args)]);
   const frozen = Object.freeze({ ...Object.fromEntries(methods), totalCount: 0, idleCount: 0, waitingCount: 0 });
   const record = (tx) => tx.query(insert(customer, 'a'));
   const { response } = await attempt(frozen, customer, 'charge:v1', 'k', {}, () => 'paid', { record });
