@@ -69,7 +69,7 @@ pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
     without_fsync(bench, || compare(bench, report, &LARGE, CPU_BOUND, load))
 }
 
-pub fn large_response(bench: &Bench) -> Result<String> {
+fn large_response(bench: &Bench) -> Result<String> {
     let mut session = bench.server.session("postgres", OWNER)?;
     Ok(session.query_one(LARGE_RESPONSE, &[])?.get(0))
 }

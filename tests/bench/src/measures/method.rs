@@ -2,16 +2,14 @@
 
 use anyhow::Result;
 
-use super::calls::{large_response, with_requests, without_fsync, REQUESTS};
-use crate::actions::{
-    Action, ATTEMPT, CPU_BOUND, DEBIT, DURABLE, LARGE, REPLAYED, RESERVATION, RUN_ONCE,
-};
-use crate::load::{Keys, Load};
+use super::calls::{with_requests, without_fsync, REQUESTS};
+use crate::actions::{Action, ATTEMPT, CPU_BOUND, DURABLE, RESERVATION, RUN_ONCE};
+use crate::load::Load;
 use crate::report::{Reach, Report};
 use crate::{rounds, turns, Bench, DATABASE};
 
 /// The methods alternate too, because a ratio depends on the tables' size and on the host's other guests.
-const ALTERNATIONS: usize = 3;
+const ALTERNATIONS: usize = 6;
 /// Uninterrupted runs vary more, so they get this many times the rounds.
 const MORE_ROUNDS: usize = 3;
 
@@ -19,22 +17,13 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let mut measure =
         |action: &Action, mode, load: Load<'_>| compare(bench, report, action, mode, load);
     let load = bench.load(DATABASE);
-    for action in [DEBIT, RUN_ONCE] {
-        measure(&action, CPU_BOUND, load)?;
-        measure(&action, DURABLE, load.synchronous())?;
-    }
-    let keys = Keys::Seeded;
-    measure(&RUN_ONCE, REPLAYED, Load { keys, ..load })?;
-
+    // Asynchronous commits leave work to the background processes.
+    measure(&RUN_ONCE, CPU_BOUND, load)?;
     let load = bench.load(REQUESTS).synchronous();
-    for action in [RESERVATION, ATTEMPT] {
-        without_fsync(bench, || measure(&action, CPU_BOUND, load))?;
-        with_requests(bench, || measure(&action, DURABLE, load))?;
-    }
-    let response = &large_response(bench)?;
-    without_fsync(bench, || {
-        measure(&LARGE, CPU_BOUND, Load { response, ..load })
-    })
+    without_fsync(bench, || measure(&ATTEMPT, CPU_BOUND, load))?;
+    // A reservation can be paused inside its transaction, or while its commit waits for the disk.
+    without_fsync(bench, || measure(&RESERVATION, CPU_BOUND, load))?;
+    with_requests(bench, || measure(&RESERVATION, DURABLE, load))
 }
 
 fn compare(
@@ -49,12 +38,12 @@ fn compare(
     for _ in 0..ALTERNATIONS {
         bench.server.settle(load.database)?;
         short.push(turns::rates(bench, &contenders.map(|it| (it, load)))?);
-        long.push(rounds::rates(
-            &bench.server,
-            load,
-            &contenders,
-            bench.rounds * MORE_ROUNDS,
-        )?);
+        for _ in 0..MORE_ROUNDS {
+            // Calls cost more after a checkpoint, so both methods start with one.
+            bench.server.settle(load.database)?;
+            let rates = rounds::rates(&bench.server, load, &contenders, bench.rounds)?;
+            long.push(rates);
+        }
     }
     for call in [action.extension, action.edition()] {
         for (method, runs) in [("short turns", &short), ("uninterrupted", &long)] {
