@@ -104,6 +104,11 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
     A `shared` server is reused by later tests. With `template`, it has the template database `extension`. A crash or a
     leak in the log fails the test, unless the line matches `tolerated`.
     """
+    initialized = ONCE / f"data-{sh.env['MAJOR']}"
+    code = """CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$("$PG_CONFIG" --bindir); on_exit cluster_stop
+              if is_root; then chown "$SERVER_USER:" "$CLUSTER"; fi
+              cluster_init; mv "$CLUSTER/data" "$1" """
+    sh.once(f"initdb-{sh.env['MAJOR']}", code, initialized)
     with ExitStack() as stack:
 
         def start(
@@ -111,7 +116,8 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
         ) -> None:
             code = f'cluster_start "$@"; {"extension_template;" * template} CLEANUPS=(); declare -p {SERVER_VARIABLES}'
             key = (code, pg_config or sh.env["PG_CONFIG"], *settings, os.environ.get("TEST_SETTING", ""))
-            variables = shared and shared_servers.pop(key, "") or sh.run(*key, HARNESS_CLUSTER="")
+            running = shared and shared_servers.pop(key, "")
+            variables = running or sh.run(*key, HARNESS_CLUSTER="", INITDB_TEMPLATE=initialized)
             sh.export(variables)
             stack.callback(finish, dict(sh.env), tolerated, (key, variables) if shared else None)
 
