@@ -1,10 +1,13 @@
 # shellcheck shell=bash
 # The start of every shell test: the assertions, the functions for servers, and the temporary directory WORK.
 # Tests run in the project's root. Use on_exit for clean-up, because a trap would replace that of common.sh.
-# shellcheck source=scripts/lib/common.sh
-. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
-. "$ROOT/scripts/lib/cluster.sh"
-. "$ROOT/tests/harness/assertions.sh"
+# Otherwise, shellcheck would analyze these files again for each test.
+# shellcheck source=/dev/null
+{
+    . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
+    . "$ROOT/scripts/lib/cluster.sh"
+    . "$ROOT/tests/harness/assertions.sh"
+}
 # The path is short enough for a socket.
 WORK=$(mktemp -d /tmp/idem.XXXXXX)
 on_exit rm -rf "$WORK"
