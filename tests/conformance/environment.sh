@@ -68,10 +68,8 @@ web_database() {
 in_python() {
     PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
 }
-python_packages() {
-    when_changed web_python_dependencies tests/conformance/requirements.txt &&
-        when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt
-}
+python_packages() { when_changed web_python_dependencies tests/conformance/requirements.txt; }
+python_oldest_packages() { when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt; }
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
 # Another version of Python can share $WEB/python, except for the packages that do not work without their compiled code.
 python_compiled_packages() { when_changed python_compiled_dependencies tests/conformance/{requirements.txt,environment.sh}; }

@@ -7,9 +7,9 @@ USE_NEWEST_PYTHON = "use_conda python=3.15; setup_python; python3 --version"
 USE_NEWEST_NODE = "use_conda nodejs=26; node --version"
 
 PYTHON = {
-    "sql_edition/newest": "python pytest",
-    "extension/oldest": "python_oldest pytest --ignore tests/test_fingerprint.py",
-    "extension/drivers": "python pytest tests/test_core.py",
+    "sql_edition/newest": "in_python python pytest",
+    "extension/oldest": "python_oldest_packages; in_python python_oldest pytest --ignore tests/test_fingerprint.py",
+    "extension/drivers": "in_python python pytest tests/test_core.py",
 }
 # Some releases, such as Django 6, install only on a newer Python.
 LATEST_RELEASES = {"latest_releases": "python3 --version", "newest_runtime/latest_releases": USE_NEWEST_PYTHON}
@@ -33,6 +33,7 @@ RUST = {
 }
 RUST_TESTS = {
     "database/extension": "EDITION=extension crate_cargo test --test database",
+    "calls/extension": "EDITION=extension crate_cargo test --test database -- once:: attempt:: cases:: recovery::",
     "database/sql_edition": "EDITION=sql_edition crate_cargo test --test database",
     "doctests": "crate_cargo test --doc",
     "fingerprint": "crate_cargo test --test fingerprint",
@@ -40,8 +41,8 @@ RUST_TESTS = {
 
 
 def configurations(suite):
-    """Only LONG=1 repeats a package's tests with the oldest supported libraries, or on the newest runtime."""
-    repeats = "extension/oldest", "newest_runtime/all"
+    """Only LONG=1 repeats all of a package's tests: with the oldest libraries, the newest runtime or the extension."""
+    repeats = "extension/oldest", "newest_runtime/all", "database/extension"
     return [pytest.param(name, marks=[pytest.mark.exhaustive] * (name in repeats)) for name in suite]
 
 
@@ -55,7 +56,7 @@ class TestPython:
 
     @pytest.mark.parametrize("name", configurations(PYTHON))
     def test_suite(self, sh, database, name):
-        sh.run(f"cd clients/python; in_python {PYTHON[name]}", EDITION=name.partition("/")[0], expect=r"\d passed")
+        sh.run(f"cd clients/python; {PYTHON[name]}", EDITION=name.partition("/")[0], expect=r"\d passed")
 
     @pytest.mark.package_lint
     def test_checks(self, sh):
@@ -119,7 +120,7 @@ class TestTypeScript:
 @pytest.mark.rust
 class TestRust:
     @pytest.mark.one_version
-    @pytest.mark.parametrize("name", RUST_TESTS)
+    @pytest.mark.parametrize("name", configurations(RUST_TESTS))
     def test_suite(self, sh, database, name):
         sh.run(RUST_TESTS[name], expect=r"^test result: ok\. [1-9]")
 

@@ -53,10 +53,23 @@ def compare(sh, start_server, pytestconfig):
 
 
 def on_versions(tests):
-    """Two subjects take most of the time, so without LONG=1 they run only on the newest version."""
+    """Without LONG=1, the two slowest subjects run only on the newest version.
+
+    The versions between the oldest and the newest have no code of their own, so they run one subject.
+    """
     for name in tests:
-        is_slow = name.startswith(("maintenance/", "request/"))
-        yield pytest.param(name, marks=[] if is_slow else pytest.mark.every_version)
+        if name.startswith("account/"):
+            yield pytest.param(name, marks=pytest.mark.every_version)
+        else:
+            is_slow = name.startswith(("maintenance/", "request/"))
+            yield pytest.param(name, marks=[] if is_slow else pytest.mark.oldest_version)
+
+
+def on_spi(tests):
+    """Only LONG=1 repeats the subject `maintenance`, except for its tests of grants."""
+    for name in tests:
+        is_repeat = name.startswith("maintenance/") and not name.startswith("maintenance/grant")
+        yield pytest.param(name, marks=[pytest.mark.exhaustive] * is_repeat)
 
 
 @pytest.mark.regress
@@ -72,13 +85,13 @@ def test_isolation(compare, name):
 
 
 @pytest.mark.regress_spi
-@pytest.mark.parametrize("name", REGRESS)
+@pytest.mark.parametrize("name", list(on_spi(REGRESS)))
 def test_regress_spi(compare, name):
     compare("regress", name, SPI_ONLY)
 
 
 @pytest.mark.isolation_spi
-@pytest.mark.parametrize("name", ISOLATION)
+@pytest.mark.parametrize("name", list(on_spi(ISOLATION)))
 def test_isolation_spi(compare, name):
     compare("isolation", name, SPI_ONLY)
 
