@@ -6,7 +6,6 @@
 #   cluster_stop                                 stops and removes the running cluster
 #   KEPT_CLUSTER=/tmp/name cluster_start ...     starts a cluster in that directory that outlives the script
 #   SERVER_PROGRAM=/path cluster_start ...       runs that program in place of postgres
-#   INITDB_TEMPLATE=/path cluster_start ...      copies that data directory, which is faster than initdb
 #   with_database COMMAND...                     runs COMMAND with PGDATABASE set to a new copy of TEMPLATE
 #   extension_template                           creates the template 'extension', with the extension in schema public
 #   cluster_ctl restart -m immediate -w          runs pg_ctl on the running cluster
@@ -35,7 +34,13 @@ cluster_start() {
     chmod 755 "$CLUSTER"
     if is_root; then chown -R "$SERVER_USER:" "$CLUSTER"; fi
 
-    if [ -n "${INITDB_TEMPLATE:-}" ]; then cp -a "$INITDB_TEMPLATE/." "$CLUSTER/data"; else cluster_init; fi
+    # The locale of the databases is C, so that the sort order is the same on every machine.
+    as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/initdb" --pgdata "$CLUSTER/data" \
+        --username postgres --auth trust --encoding UTF8 --locale C --no-sync \
+        >"$CLUSTER/initdb.log" 2>&1 9>&- || {
+        cat "$CLUSTER/initdb.log" >&2
+        die "initdb failed"
+    }
     {
         printf '%s\n' "listen_addresses = ''" "unix_socket_directories = '$CLUSTER/socket'" \
             "max_connections = 100" "max_prepared_transactions = 10" "timezone = 'UTC'" \
@@ -53,16 +58,6 @@ cluster_start() {
     cluster_ctl start -w -t 60 --log "$CLUSTER/server.log" ${SERVER_PROGRAM:+-p "$SERVER_PROGRAM"} || {
         tail -n 30 "$CLUSTER/server.log" >&2
         die "the temporary server did not start"
-    }
-}
-
-cluster_init() {
-    # The locale of the databases is C, so that the sort order is the same on every machine.
-    as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/initdb" --pgdata "$CLUSTER/data" \
-        --username postgres --auth trust --encoding UTF8 --locale C --no-sync \
-        >"$CLUSTER/initdb.log" 2>&1 9>&- || {
-        cat "$CLUSTER/initdb.log" >&2
-        die "initdb failed"
     }
 }
 
