@@ -6,6 +6,7 @@
 #   cluster_stop                                 stops and removes the running cluster
 #   KEPT_CLUSTER=/tmp/name cluster_start ...     starts a cluster in that directory that outlives the script
 #   SERVER_PROGRAM=/path cluster_start ...       runs that program in place of postgres
+#   INITDB_TEMPLATE=/path cluster_start ...      copies that data directory, which is faster than initdb
 #   with_database COMMAND...                     runs COMMAND with PGDATABASE set to a new copy of TEMPLATE
 #   extension_template                           creates the template 'extension', with the extension in schema public
 #   cluster_ctl restart -m immediate -w          runs pg_ctl on the running cluster
@@ -32,12 +33,15 @@ cluster_start() {
     fi
     mkdir "$CLUSTER/data" "$CLUSTER/socket"
     chmod 755 "$CLUSTER"
+    chmod 700 "$CLUSTER/data"
+    if [ -n "${INITDB_TEMPLATE:-}" ]; then cp -R "$INITDB_TEMPLATE"/* "$CLUSTER/data"; fi
     if is_root; then chown -R "$SERVER_USER:" "$CLUSTER"; fi
 
     # The locale of the databases is C, so that the sort order is the same on every machine.
-    as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/initdb" --pgdata "$CLUSTER/data" \
-        --username postgres --auth trust --encoding UTF8 --locale C --no-sync \
-        >"$CLUSTER/initdb.log" 2>&1 9>&- || {
+    [ -n "${INITDB_TEMPLATE:-}" ] ||
+        as_server_user env -i PATH=/usr/bin:/bin LC_ALL=C "$CLUSTER_BIN/initdb" --pgdata "$CLUSTER/data" \
+            --username postgres --auth trust --encoding UTF8 --locale C --no-sync \
+            >"$CLUSTER/initdb.log" 2>&1 9>&- || {
         cat "$CLUSTER/initdb.log" >&2
         die "initdb failed"
     }

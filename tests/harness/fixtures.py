@@ -104,11 +104,9 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
     A `shared` server is reused by later tests. With `template`, it has the template database `extension`. A crash or a
     leak in the log fails the test, unless the line matches `tolerated`.
     """
-    initialized = ONCE / f"data-{sh.env['MAJOR']}"
-    code = """CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$("$PG_CONFIG" --bindir); on_exit cluster_stop
-              if is_root; then chown "$SERVER_USER:" "$CLUSTER"; fi
-              cluster_init; mv "$CLUSTER/data" "$1" """
-    sh.once(f"initdb-{sh.env['MAJOR']}", code, initialized)
+    initialized = TARGET / f"initdb-{sh.env['MAJOR']}"
+    code = 'cluster_start "$PG_CONFIG"; cluster_ctl stop -w; rm -rf "$1"; cp -R "$CLUSTER/data" "$1"'
+    sh.once(initialized.name, code, initialized)
     with ExitStack() as stack:
 
         def start(

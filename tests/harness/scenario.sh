@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # The start of every shell test: the assertions, the functions for servers, and the temporary directory WORK.
 # Tests run in the project's root. Use on_exit for clean-up, because a trap would replace that of common.sh.
-# Otherwise, shellcheck would analyze these files again for each test.
+
+# This directive keeps shellcheck from analyzing the libraries again for each test.
 # shellcheck source=/dev/null
 {
     . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib/common.sh"
