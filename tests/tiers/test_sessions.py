@@ -66,9 +66,9 @@ def on_versions(tests):
 
 
 def on_spi(tests):
-    """Only LONG=1 repeats the subject `maintenance`, except for its tests of grants."""
+    """Only LONG=1 repeats the folders that have the least to do with table access."""
     for name in tests:
-        is_repeat = name.startswith("maintenance/") and not name.startswith("maintenance/grant")
+        is_repeat = bool(re.match("maintenance/(contracts|installation|monitoring|retention)/", name))
         yield pytest.param(name, marks=[pytest.mark.exhaustive] * is_repeat)
 
 
@@ -91,7 +91,7 @@ def test_regress_spi(compare, name):
 
 
 @pytest.mark.isolation_spi
-@pytest.mark.parametrize("name", list(on_spi(ISOLATION)))
+@pytest.mark.parametrize("name", ISOLATION)
 def test_isolation_spi(compare, name):
     compare("isolation", name, SPI_ONLY)
 
