@@ -22,7 +22,6 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let load = bench.load(REQUESTS).synchronous();
     without_fsync(bench, || measure(&ATTEMPT, CPU_BOUND, load))?;
     // A reservation can be paused inside its transaction, or while its commit waits for the disk.
-    without_fsync(bench, || measure(&RESERVATION, CPU_BOUND, load))?;
     with_requests(bench, || measure(&RESERVATION, DURABLE, load))
 }
 
