@@ -35,11 +35,14 @@ client_debits() {
         say "SELECT 'client $1 $n', debit_once($((n % 8 + 1)), 'client $1 $n', 1) ->> 'balance';"
     done
 }
-# start_load ROUND: starts pgbench and a client, which both fail at the crash, and waits for over 150 responses.
+# start_load ROUND: starts pgbench and a client, which both fail at the crash, and waits until both have made calls.
 start_load() {
+    local invoices
+    invoices=$(count invoice)
     "$CLIENT_BIN/pgbench" -n -c 6 -j 2 -T 60 -f "$WORK/calls" >"$WORK/pgbench.log" 2>&1 || true &
     client_debits "$1" | sql >>"$WORK/received" 2>"$WORK/client.log" || true &
     wait_for yes succeeds grep "^client $1 151|" "$WORK/received"
+    wait_for t run -c "SELECT count(*) > $invoices FROM invoice"
 }
 count() { run -c "SELECT count(*) FROM $1"; }
 check_recovery() { # SITUATION
