@@ -122,3 +122,24 @@ def test_record_with_a_function_as_cursor_factory(subject):
     subject.connection.cursor_factory = partial(subject.connection.cursor_factory)
     subject.attempt(lambda _: "AB12", record=subject.write)
     assert subject.count() == 1
+
+
+@pytest.mark.parametrize("subject", ["sqlalchemy session", "django", "psycopg", "psycopg2", "asyncpg"], indirect=True)
+def test_record_that_sends_rollback_keeps_only_the_response(subject, logged):
+    def record(*_):
+        subject.write()
+        subject.execute("ROLLBACK")
+
+    subject.attempt(lambda _: "AB12", "book:v1", record=record)
+    assert (subject.select(FIND), subject.count(), len(logged("rolled back"))) == ("completed", 0, 1)
+
+
+@pytest.mark.parametrize("subject", ["sqlalchemy session"], indirect=True)
+def test_drivers_rollback_in_record_undoes_the_sessions_commit(subject, logged):
+    def record(session, _):
+        subject.write()
+        session.commit()
+        session.connection().connection.rollback()
+
+    subject.attempt(lambda _: "AB12", "book:v1", record=record)
+    assert (subject.select(FIND), subject.count(), len(logged("rolled back"))) == ("completed", 0, 1)
