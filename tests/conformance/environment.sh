@@ -19,9 +19,10 @@ in_web() {
 web_environment() {
     mkdir -p "$WEB/node"
     when_changed web_node_dependencies tests/conformance/package-lock.json &&
-        when_changed web_python_dependencies tests/conformance/requirements.txt &&
+        python_packages &&
         when_changed web_build "${WEB_SOURCES[@]}"
 }
+python_packages() { when_changed web_python_dependencies tests/conformance/requirements.txt; }
 # when_changed FUNCTION PATH...: runs FUNCTION, unless these files are unchanged since its last successful run.
 when_changed() { mkdir -p "$WEB" && locked "$1" run_unless_stamped "$@"; }
 run_unless_stamped() {
@@ -68,7 +69,6 @@ web_database() {
 in_python() {
     PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
 }
-python_packages() { when_changed web_python_dependencies tests/conformance/requirements.txt; }
 python_oldest_packages() { when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt; }
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
 # Another version of Python can share $WEB/python, except for the packages that do not work without their compiled code.
