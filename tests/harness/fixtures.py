@@ -105,7 +105,7 @@ def start_server(sh: Shell, installation: None, shared_servers: dict) -> Iterato
     leak in the log fails the test, unless the line matches `tolerated`.
     """
     initialized = TARGET / f"initdb-{sh.env['MAJOR']}"
-    # The copies must not inherit fsync = off, which DURABLE omits, and one test's SERVER_PROGRAM does not apply here.
+    # DURABLE keeps fsync = off out of the copies. SERVER_PROGRAM is cleared because all tests share this directory.
     code = """DURABLE=1 SERVER_PROGRAM= cluster_start "$PG_CONFIG"; cluster_ctl stop -w
               rm -rf "$1"; cp -R "$CLUSTER/data" "$1" """
     sh.once(initialized.name, code, initialized)
