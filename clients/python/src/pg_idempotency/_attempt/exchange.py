@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from .._core.lease import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
@@ -177,6 +178,10 @@ class Exchange:
             except InProgressError:
                 if (remaining := deadline - time.monotonic()) <= 0:
                     raise
+            except UnavailableError as error:
+                if error.__cause__:  # Otherwise, no connection became free.
+                    store.spawn(partial(lease.release_unconfirmed, store.call))
+                raise
             await store.signal().wait(min(pause, remaining))
             pause = min(pause * 2, 0.5)
 

@@ -93,8 +93,9 @@ def attempt(
 
     Raises `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling
     `fn`. If a SQLAlchemy or Django connection is lost during the call, the attempt is completed on a new one, unless
-    `fn` has left a transaction open. `record` then runs without the old connection's session settings. If that fails,
-    or the response is not JSON, `ResponseNotStoredError` has the provider's `response`.
+    `fn` has left a transaction open. `record` then runs without the old connection's session settings, perhaps for the
+    second time, so it must load the objects that it changes. If that fails, or the response is not JSON,
+    `ResponseNotStoredError` has the provider's `response`.
 
     If the contract has `reconcile` set to false, an unknown outcome still raises `OutcomeUnknownError`, until the purge
     removes the key. A repeated run's refusal is stored with either setting.
@@ -138,17 +139,35 @@ class Run:
     async def begin(self, request: object, wait_timeout: float | None) -> Attempt | Outcome:
         """Acquires the key and returns its `Attempt`, or returns the stored `Outcome` of a finished key."""
         database, lease = self.database, self.lease
-        if database.in_transaction() and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
+        self._is_in_test = database.in_transaction()
+        if self._is_in_test and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
             raise InTransactionError(with_entry(_OPEN_TRANSACTION, "an-attempt-cannot-start"))
         # `Lease.begin` lists the columns of this row.
-        row = await self.send(lease.begin(request, wait_timeout))
+        row = await self._claim(lease.begin(request, wait_timeout))
         if row[0] != "acquired":
             require_finished(row[0], row[7])
             return Outcome.of(row)
         await lease.prepare(self.send, row)
-        # The check above permits an open transaction only with idempotency.transactional_tests.
-        self._is_in_test = database.in_transaction()
         return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
+
+    async def _claim(self, call: Call) -> Row:
+        """Commits the call of begin_attempt. If its confirmation is lost, releases the key on a new connection."""
+        database, row = self.database, None
+        autocommits = database.autocommits()
+        try:
+            if autocommits:
+                return await self.send(call)
+            async with self._transaction():
+                row = await resolved(database.call(call))
+            return cast(Row, row)
+        except Exception as error:
+            # Once the key is acquired, any error is that of COMMIT, whichever class the ORM gives it.
+            may_own = is_lost(error) if autocommits else row and row[0] == "acquired"
+            if may_own and not self._is_in_test:
+                with best_effort("reconnect"):
+                    if await self._reconnect():
+                        await self.lease.release_unconfirmed(self.send)
+            raise
 
     async def renew(self, current: Attempt) -> None:
         """Renews the lease once, unless its connection is in a transaction, where the renewal would not commit."""

@@ -5,8 +5,15 @@ from contextlib import suppress
 from uuid import uuid4
 
 from .._database.statements import OUTCOME, Argument, Call, Key, Result, Row, integer, interval, jsonb, may_call, text
-from .._support.log import fields, logger
-from ..errors import ConfigurationError, InProgressError, OutcomeUnknownError, WrongStateError, sqlstate
+from .._support.log import best_effort, fields, logger
+from ..errors import (
+    ConfigurationError,
+    InProgressError,
+    OutcomeUnknownError,
+    StaleAttemptError,
+    WrongStateError,
+    sqlstate,
+)
 
 Send = Callable[[Call], Awaitable[Row]]
 """Commits one call."""
@@ -90,6 +97,14 @@ class Lease:
         except Exception:
             await self.give_up(send, NOT_STARTED, is_free=True)
             raise
+
+    async def release_unconfirmed(self, send: Send) -> None:
+        """Releases the key after a failed call of begin_attempt that may have committed.
+
+        If it has not, the token matches no run. The database remembers whether an earlier run may have acted.
+        """
+        with best_effort("release an attempt that did not start"), suppress(StaleAttemptError, WrongStateError):
+            await send(self.end("release_attempt", NOT_STARTED))
 
     async def needs_reconciliation(self, send: Send) -> bool:
         """Reads the contract's `reconcile`. It counts as true if the role cannot call that function of 0.7.0."""
