@@ -12,6 +12,7 @@ Entry = Literal[
     "an-option-is-rejected",
     "the-request-body-was-already-read",
     "a-scope-is-rejected",
+    "a-key-or-message-id-is-rejected",
     "a-handler-cannot-run-in-the-transaction",
     "a-write-bypasses-the-transaction",
     "a-lock-ends-before-the-commit",

@@ -23,8 +23,9 @@ from ..errors import (
     is_lost,
     with_entry,
 )
-from .callbacks import check_callback, check_result
+from .callbacks import check_callback, check_result, require_synchronous
 from .guard.callback import guarded
+from .ids import check_id
 from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
 
 C = TypeVar("C")
@@ -104,6 +105,8 @@ def attempt(
     seconds, wait = checked("lease", lease), checked("wait_timeout", wait_timeout)
     check_callback(fn)
     check_callback(record)
+    require_synchronous("fn", fn)
+    require_synchronous("record", record)
     steps = Run(driver(connection).require_postgresql(), Lease(Key(schema, scope, operation, key), seconds))
     current = run(steps.begin(request, wait))
     if isinstance(current, Outcome):
@@ -139,6 +142,7 @@ class Run:
     async def begin(self, request: object, wait_timeout: float | None) -> Attempt | Outcome:
         """Acquires the key and returns its `Attempt`, or returns the stored `Outcome` of a finished key."""
         database, lease = self.database, self.lease
+        check_id("key", lease.key.key)
         self._is_in_test = database.in_transaction()
         if self._is_in_test and not (await resolved(database.execute(_TRANSACTIONAL_TESTS)))[0]:
             raise InTransactionError(with_entry(_OPEN_TRANSACTION, "an-attempt-cannot-start"))

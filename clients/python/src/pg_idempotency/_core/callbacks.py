@@ -1,6 +1,8 @@
-"""Rejects callbacks whose body has not run when they return, which would mark undone work as done."""
+"""Finds callbacks that return without having done their work, which would be recorded as done."""
 
-from inspect import isasyncgen, isasyncgenfunction, iscoroutine, isgenerator, isgeneratorfunction
+from inspect import isasyncgen, isasyncgenfunction, iscoroutine, iscoroutinefunction, isgenerator, isgeneratorfunction
+
+from .._support.log import warn_once
 
 _GENERATOR = "the callback is a generator, so calling it does not run it; remove the yield"
 
@@ -10,6 +12,11 @@ def check_callback(callback: object) -> None:
         raise TypeError(_GENERATOR)
 
 
+def require_synchronous(argument: str, callback: object) -> None:
+    if callable(callback) and (iscoroutinefunction(callback) or iscoroutinefunction(type(callback).__call__)):
+        raise TypeError(f"{argument} is asynchronous, so calling it does not run it; use pg_idempotency.aio")
+
+
 def check_result(value: object) -> object:
     """Returns a callback's result. Raises TypeError for a coroutine or generator, whose body has not run."""
     if iscoroutine(value):
@@ -17,4 +24,8 @@ def check_result(value: object) -> object:
         raise TypeError("the callback returned an asynchronous call; use pg_idempotency.aio, and await every call")
     if isgenerator(value) or isasyncgen(value):
         raise TypeError(_GENERATOR)
+    if isinstance(value, BaseException):
+        warn_once("a callback returned an exception, which does not report a failure; raise it instead")
+    elif hasattr(type(value), "subscribe") and hasattr(type(value), "pipe"):
+        warn_once("a callback returned an Observable, which may not have run; wait for its result in the callback")
     return value

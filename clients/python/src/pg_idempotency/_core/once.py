@@ -9,6 +9,7 @@ from .._database.statements import DEFAULT_SCHEMA, Key, Outcome, Result, accept
 from .._support.option_forms import checked
 from .callbacks import check_result
 from .guard.callback import guarded
+from .ids import check_id
 
 C = TypeVar("C")
 
@@ -50,6 +51,7 @@ def once(
     """
     commit, schema = checked("commit", commit), checked("schema", schema)
     wait = checked("wait_timeout", wait_timeout)
+    check_id("key", key)
     database, record = driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     with database.transaction(commit):
         row = database.call(record.reserve(request, wait))
@@ -77,6 +79,7 @@ def consume(
     """
     commit, schema = checked("commit", commit), checked("schema", schema)
     wait = checked("wait_timeout", wait_timeout)
+    check_id("message_id", message_id)
     database = driver(connection).require_postgresql()
     with database.transaction(commit):
         first = database.accept(accept(schema, subscriber, message_id, message, wait))

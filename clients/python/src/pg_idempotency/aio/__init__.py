@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from .._core.callbacks import check_result
 from .._core.guard.callback import guarded
+from .._core.ids import check_id
 from .._core.purging import Purge
 from .._database.drivers import async_driver
 from .._database.statements import (
@@ -45,6 +46,7 @@ async def once(
     """The asynchronous version of `pg_idempotency.once`."""
     commit, schema = checked("commit", commit), checked("schema", schema)
     wait = checked("wait_timeout", wait_timeout)
+    check_id("key", key)
     database, record = async_driver(connection).require_postgresql(), Key(schema, scope, operation, key)
     async with database.transaction(commit):
         row = await database.call(record.reserve(request, wait))
@@ -69,6 +71,7 @@ async def consume(
     """The asynchronous version of `pg_idempotency.consume`."""
     commit, schema = checked("commit", commit), checked("schema", schema)
     wait = checked("wait_timeout", wait_timeout)
+    check_id("message_id", message_id)
     database = async_driver(connection).require_postgresql()
     async with database.transaction(commit):
         first = bool((await database.call(accept(schema, subscriber, message_id, message, wait)))[0])
