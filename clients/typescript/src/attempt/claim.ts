@@ -10,9 +10,7 @@ import {
   InvalidArgumentError,
   OutcomeUnknownError,
   ResponseNotStoredError,
-  StaleAttemptError,
   TransientStatusError,
-  WrongStateError,
 } from '../database/errors.js';
 import { type Key, OUTCOME, STATE } from '../database/statements.js';
 import type { Report } from '../http/events.js';
@@ -211,13 +209,7 @@ export class Claim {
   cancel(log: Log): Promise<void> {
     const { owner } = this;
     clearTimeout(this.timeout);
-    const release: Ending = async () => {
-      await owner.release('the handler did not start').catch((error: unknown) => {
-        // A call of begin_attempt whose result was lost may not have acquired the key.
-        if (!(error instanceof StaleAttemptError || error instanceof WrongStateError)) throw error;
-      });
-      return 'failed';
-    };
+    const release: Ending = () => owner.cancel('the handler did not start').then(() => 'failed');
     const onEnd = (result?: RequestOutcome) => {
       if (!result) owner.warn(NOT_RECORDED);
       untrack(owner);

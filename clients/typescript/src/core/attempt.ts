@@ -1,7 +1,8 @@
 // Work outside the database: calls to a provider.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
-import { type Database, isInOpenTransaction, toDriver } from '../database/driver.js';
+import type { Row } from '../database/columns.js';
+import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -11,7 +12,7 @@ import {
 } from '../database/errors.js';
 import { checkName } from '../database/names.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
-import { AWAIT_DURABILITY, Key, OUTCOME } from '../database/statements.js';
+import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { rejectGenerator, runCallback } from './callback.js';
 import { track, untrack } from './drain.js';
@@ -43,8 +44,8 @@ export interface Attempt<R> {
 /** The options of `attempt`. */
 export interface AttemptOptions<T, Tx> extends Options {
   /**
-   * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, the transaction
-   * runs again on another one from the pool, so run every query on `tx`.
+   * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, it can run
+   * again on another one from the pool. So run every query on `tx`, and load the objects that it changes through `tx`.
    */
   record?: (tx: Tx, response: T) => unknown;
   /**
@@ -67,7 +68,7 @@ const BEGUN = OUTCOME.and({
   attempt: 'attempt',
   retry_after_ms: "1000 * pg_catalog.date_part('epoch', retry_after)",
 });
-/** The pauses before further tries to complete an attempt. A pool may hold several connections that were closed. */
+/** The pauses before further tries to end an attempt. A pool may hold several connections that were closed. */
 const RECONNECT_DELAYS_MS = [0, 200];
 
 /**
@@ -110,16 +111,14 @@ export async function attempt<R, T, Tx = ClientBase>(
         ),
       );
     }
-    const row = await orFormer(request, (sent) => commit(owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)));
+    const row = await orFormer(request, (sent) =>
+      claim(driver, owner, owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)),
+    );
     if (isFinished(row)) {
       if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
       return toOutcome(row);
     }
     if (row.state !== 'acquired') throw unfinishedError(row);
-    await owner.readHistory(Number(row.attempt)).catch(async (error: unknown) => {
-      await owner.release('the callback did not start').catch(() => owner.warn(NOT_RECORDED));
-      throw error;
-    });
 
     const current: Attempt<R> = {
       providerKey: row.provider_key as string,
@@ -138,6 +137,35 @@ export async function attempt<R, T, Tx = ClientBase>(
     return await perform(database, owner, () => call().finally(() => lease.stop()), options);
   } finally {
     untrack(owner);
+  }
+}
+
+/** Commits the call of `begin_attempt`, and reads the key's history. After an error, the key is released. */
+async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, begin: Call): Promise<Row> {
+  let isAcquired = false;
+  try {
+    const row = await driver.transaction(async (_, query) => {
+      const begun = await begin.run(query);
+      isAcquired = begun.state === 'acquired';
+      return begun;
+    });
+    if (isAcquired) await owner.readHistory(Number(row.attempt));
+    return row;
+  } catch (error) {
+    // COMMIT may have succeeded. The error cannot tell, because an ORM's errors for a lost connection have no SQLSTATE.
+    if (isAcquired) await releaseUnstarted(owner);
+    throw error;
+  }
+}
+
+async function releaseUnstarted(owner: Ownership): Promise<void> {
+  for (let tries = 0; ; tries++) {
+    try {
+      return await owner.cancel('the callback did not start');
+    } catch {
+      if (tries === RECONNECT_DELAYS_MS.length) return owner.warn(NOT_RECORDED);
+      await sleep(RECONNECT_DELAYS_MS[tries]);
+    }
   }
 }
 

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto';
 import { Columns, type Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
-import { WrongStateError } from '../database/errors.js';
+import { StaleAttemptError, WrongStateError } from '../database/errors.js';
 import { sqlstate } from '../database/server-errors.js';
 import { type Argument, type Call, integer, interval, jsonb, type Key, STATE, text } from '../database/statements.js';
 import { type Log, warnOfKey } from '../support/warnings.js';
@@ -78,6 +78,14 @@ export class Ownership {
   async release(note: string): Promise<void> {
     await this.end('release_attempt', note);
     if (this.mayHaveActed) this.warn('not performed, but an earlier run may have acted');
+  }
+
+  /**
+   * Like `release`, for a run that has not started. If the result of its `begin_attempt` was lost, the token may match
+   * no run. The database remembers whether an earlier run may have acted.
+   */
+  async cancel(note: string): Promise<void> {
+    await this.release(note).catch((error: unknown) => error instanceof StaleAttemptError || falseIfWrongState(error));
   }
 
   /** Ends a run that may have had an effect, and returns whether a retry may run it again. */
