@@ -14,7 +14,7 @@ import { checkName } from '../database/names.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../database/statements.js';
 import { withEntry } from '../support/troubleshooting.js';
-import { rejectGenerator, runCallback } from './callback.js';
+import { checkResult, rejectGenerator, runCallback } from './callback.js';
 import { track, untrack } from './drain.js';
 import { orFormer } from './former-request.js';
 import { Lease, LEASE_MS } from './lease.js';
@@ -178,7 +178,7 @@ async function perform<T, Tx>(
 ): Promise<Outcome<T>> {
   let result: Result<T> | undefined;
   try {
-    result = toResult<T>(rejectGenerator(await call()));
+    result = toResult<T>(checkResult('provider', await call()));
     return await complete(database, owner, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.

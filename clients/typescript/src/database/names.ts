@@ -7,10 +7,13 @@ type Argument = 'scope' | 'subscriber' | 'key' | 'messageId';
 
 const ENTRY = 'a-key-or-message-id-is-rejected';
 const PROMISE_TEXT = '[object Promise]';
+// A producer in another language may have built the ID. Random IDs end in three given letters too often.
+const MISSING = /(?:undefined|null|None|(?<![A-Za-z0-9])NaN)$/;
 
-/** Like `toName`, but also finds an object in a template string. Not for stored names, which must stay usable. */
+/** Like `toName`, but also finds mistakes in a template string. Not for stored names, which must stay usable. */
 export function checkName(argument: Argument, value: string, warn: (message: string) => void = warnOnce): string {
   const name = toName(argument, value);
+  if (argument === 'key' || argument === 'messageId') warnOfMissingValue(argument, name, warn);
   const found = typeof name === 'string' && [PROMISE_TEXT, '[object Object]'].find((text) => name.includes(text));
   if (!found) return name;
   const remedy = found === PROMISE_TEXT ? 'await the promise' : "use the object's ID";
@@ -19,6 +22,14 @@ export function checkName(argument: Argument, value: string, warn: (message: str
   if (argument === 'scope' && found === PROMISE_TEXT) throw setupError(problem, ENTRY);
   warn(withEntry(problem, ENTRY));
   return name;
+}
+
+/** Only warns, because such an ID can be intended. */
+function warnOfMissingValue(argument: Argument, id: unknown, warn: (message: string) => void): void {
+  const missing = (typeof id === 'string' || typeof id === 'number') && MISSING.exec(String(id));
+  if (!missing) return;
+  const problem = `${argument} ends in ${missing[0]}, so later calls may be skipped as duplicates`;
+  warn(withEntry(`${problem}; check that the value from which it is built is not missing`, ENTRY));
 }
 
 /** Returns the value to send. Rejects one whose text is the same in every call, since calls would share a record. */
