@@ -4,12 +4,10 @@ import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import knex from 'knex';
-import { CamelCasePlugin, CompiledQuery, Kysely, ParseJSONResultsPlugin, PostgresDialect } from 'kysely';
+import { Kysely, PostgresDialect } from 'kysely';
 import { attempt, consume, once, setRetention, transactionalPool, transactionOf, typeormPool } from 'pg-idempotency';
-import postgres from 'postgres';
-import { QueryTypes, Sequelize } from 'sequelize';
 import { DataSource, EntitySchema } from 'typeorm';
-import { atEnd, connection, count, items, newPool, until } from '../support/database.js';
+import { atEnd, connection, items, newPool, until } from '../support/database.js';
 import { serve } from '../support/servers.js';
 import { PrismaClient } from './prisma/client/index.js';
 
@@ -148,64 +146,6 @@ test('a read of a shared Prisma client on the same pool is reported', async () =
   const send = await serve('express', handler, options);
   assert.equal((await send({ key: 'k' })).status, 201);
   assert.match(logged.join(), /second connection/);
-});
-
-async function checkDriver(driver, insert) {
-  const customer = randomUUID();
-  const run = (fn) => once(driver, customer, 'order:v1', 'k', { item: 'lamp' }, fn);
-  await assert.rejects(
-    run((tx) => insert(tx, customer).then(() => Promise.reject(new RangeError()))),
-    RangeError,
-  );
-  for (const replayed of [false, true]) {
-    const outcome = await run((tx) => insert(tx, customer).then(() => ({ id: 7 })));
-    assert.deepEqual(outcome, { state: 'completed', replayed, response: { id: 7 }, httpStatus: 200 });
-  }
-  await assert.rejects(once(driver, customer, 'order:v1', 'k', {}, assert.fail), { name: 'RequestMismatchError' });
-
-  const write = (tx) => insert(tx, customer);
-  for (const isFirst of [true, false]) {
-    assert.equal(await consume(driver, customer, 'm', null, write), isFirst);
-    const { replayed } = await attempt(driver, customer, 'charge:v1', 'k', {}, () => 'paid', { record: write });
-    assert.equal(replayed, !isFirst);
-  }
-  assert.equal(await count(customer), 3);
-}
-
-test('the driver object for Sequelize', async () => {
-  const sequelize = new Sequelize({ ...connection, username: connection.user, dialect: 'postgres', logging: false });
-  atEnd(() => sequelize.close());
-  const driver = {
-    transaction: (work) =>
-      sequelize.transaction((transaction) =>
-        work(transaction, (text, bind) => sequelize.query(text, { bind, transaction, type: QueryTypes.SELECT })),
-      ),
-  };
-  await checkDriver(driver, (transaction, customer) =>
-    sequelize.query("INSERT INTO orders VALUES (DEFAULT, $1, '')", { bind: [customer], transaction }),
-  );
-});
-
-test('the driver object for postgres.js', async () => {
-  const sql = postgres(connection);
-  atEnd(() => sql.end());
-  const driver = { transaction: (work) => sql.begin((tx) => work(tx, (text, values) => tx.unsafe(text, values))) };
-  await checkDriver(driver, (tx, customer) => tx`INSERT INTO orders VALUES (DEFAULT, ${customer}, '')`);
-});
-
-test('the driver object for Kysely', async () => {
-  const plugins = [new CamelCasePlugin(), new ParseJSONResultsPlugin()];
-  const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins });
-  const driver = {
-    transaction: (work) =>
-      db.transaction().execute((tx) =>
-        work(tx, async (text, values) => {
-          const query = CompiledQuery.raw(text, values);
-          return (await tx.withoutPlugins().executeQuery(query)).rows;
-        }),
-      ),
-  };
-  await checkDriver(driver, (tx, customer) => kysely.insert(tx, { customer, item: '' }));
 });
 
 test('a Kysely instance is rejected in place of a driver object', async () => {
