@@ -16,6 +16,7 @@ mod faults;
 mod framing;
 mod install;
 mod layer;
+mod manual;
 mod nesting;
 mod once;
 mod options;

@@ -1,9 +1,9 @@
-// The driver objects and shared models of the manual, as the page has them.
+// The driver objects, the shared models and the refusal of docs/typescript.md, as the page has them.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { attempt, consume, once, Result } from 'pg-idempotency';
-import { connection, count, insert } from '../support/database.js';
+import { connection, count, insert, newPool } from '../support/database.js';
 import { codeBlock, runCode } from '../support/manual.js';
 import { openLibraries } from './objects.js';
 
@@ -59,3 +59,14 @@ for (const example of codeBlock('Shared models').split('\n\n')) {
     assert.equal(await count(customer), 1);
   });
 }
+
+test('a refusal is replayed, even if the item is then in stock', async () => {
+  const variables = { once, Result, pool: newPool(), customer: 'ada', key: 'k', order: {}, createOrder: assert.fail };
+  for (const replayed of [false, true]) {
+    const outcome = await runCode(`${codeBlock('Refusals')}return outcome;`, {
+      ...variables,
+      isInStock: () => replayed,
+    });
+    assert.deepEqual(outcome, { state: 'refused', replayed, response: { error: 'sold out' }, httpStatus: 422 });
+  }
+});
