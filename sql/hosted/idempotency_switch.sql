@@ -26,6 +26,8 @@ DO $switch$
 DECLARE
     target CONSTANT text := quote_ident(current_setting('idempotency_sql.install_schema'));
     namespace CONSTANT oid := to_regnamespace(target);
+    -- Read before the extension's library is loaded, which discards a value that it cannot read.
+    session_timeout CONSTANT text := NULLIF(current_setting('idempotency.wait_timeout', true), '');
     owner regrole;
     edition_version text;
     extension_version text;
@@ -39,6 +41,25 @@ DECLARE
     problems text;
     command text;
     item text;
+
+    -- Every value of idempotency.wait_timeout that can apply in this database.
+    timeouts CURSOR FOR
+        WITH configured (place, settings) AS (
+            SELECT COALESCE(NULLIF(concat_ws(' in ', 'role ' || NULLIF(setrole, 0)::regrole,
+                                             'database ' || quote_ident(datname)), ''), 'all roles'), setconfig
+              FROM pg_db_role_setting LEFT JOIN pg_database AS d ON d.oid = setdatabase
+             WHERE setdatabase = 0 OR datname = current_database()
+            UNION ALL
+            SELECT 'function ' || oid::regprocedure, proconfig FROM pg_proc WHERE proconfig IS NOT NULL
+        ), stored (place, value) AS (
+            SELECT place, option_value FROM configured, pg_options_to_table(settings)
+             WHERE lower(option_name) = 'idempotency.wait_timeout'
+        )
+        TABLE stored
+        UNION ALL
+        SELECT 'the server or this connection', session_timeout
+         WHERE session_timeout IS NOT NULL AND session_timeout NOT IN (SELECT value FROM stored)
+         ORDER BY place;
 
     -- Describes everything that dropping the edition could destroy. The switch compares the result before and after.
     inventory CURSOR FOR
@@ -202,7 +223,37 @@ BEGIN
                    'again, and then recreate what you need.';
     END IF;
 
-    -- 7. Copy the storage settings and the table privileges.
+    -- 7. Check that calls will work as before. CREATE EXTENSION has loaded the library, so set_config() validates a
+    -- timeout. A session would ignore an invalid value, and then wait indefinitely.
+    FOR timeout IN timeouts LOOP
+        BEGIN
+            PERFORM set_config('idempotency.wait_timeout', timeout.value, true);
+        EXCEPTION WHEN invalid_parameter_value THEN
+            problems := concat_ws(E'\n', problems, format('"%s" for %s', timeout.value, timeout.place));
+        END;
+    END LOOP;
+    IF problems IS NOT NULL THEN
+        RAISE invalid_parameter_value USING
+            MESSAGE = 'the extension cannot read these values of idempotency.wait_timeout, so nothing was changed',
+            DETAIL = problems,
+            HINT = 'As a superuser, set each to a value such as 2s or 500ms, which both editions accept. '
+                   'Then run this file again.';
+    END IF;
+    SELECT string_agg(c.oid::regclass::text, ', ' ORDER BY c.relname) INTO problems
+      FROM pg_extension AS e
+      JOIN pg_depend AS d ON (d.refclassid, d.refobjid, d.deptype) = (e.tableoid, e.oid, 'e')
+      JOIN pg_class AS c ON (c.tableoid, c.oid) = (d.classid, d.objid)
+     WHERE e.extname = 'idempotency' AND c.relrowsecurity;
+    IF problems IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING
+            MESSAGE = format('an event trigger enabled row-level security on %s, so nothing was changed', problems),
+            DETAIL = format('Calls could fail on those tables. These event triggers are enabled: %s.',
+                            (SELECT string_agg(quote_ident(evtname), ', ' ORDER BY evtname)
+                               FROM pg_event_trigger WHERE evtenabled <> 'D')),
+            HINT = 'Disable that trigger with ALTER EVENT TRIGGER, run this file again, and then enable the trigger.';
+    END IF;
+
+    -- 8. Copy the storage settings and the table privileges.
     FOR command IN
         WITH old_relation AS (
             -- This includes the indexes, which ALTER TABLE accepts too.
@@ -228,7 +279,15 @@ BEGIN
         SELECT format('ALTER TABLE %I SET TABLESPACE %I', relname, spcname)
           FROM old_relation JOIN pg_tablespace AS t ON t.oid = reltablespace
         UNION ALL
-        SELECT format('ALTER TABLE %I REPLICA IDENTITY FULL', relname) FROM old_relation WHERE relreplident = 'f'
+        SELECT format('ALTER TABLE %I REPLICA IDENTITY %s', relname, identity)
+          FROM old_relation JOIN (VALUES ('f', 'FULL'), ('n', 'NOTHING')) AS i (code, identity) ON code = relreplident
+         WHERE relkind = 'r'
+        UNION ALL
+        SELECT format('ALTER TABLE %I %s %I', t.relname, action, i.relname)
+          FROM pg_index JOIN old_relation AS t ON t.oid = indrelid JOIN old_relation AS i ON i.oid = indexrelid,
+               LATERAL (VALUES ('CLUSTER ON', indisclustered),
+                               ('REPLICA IDENTITY USING INDEX', indisreplident)) AS a (action, is_set)
+         WHERE is_set
         UNION ALL
         -- Some server versions also keep an option of their own here.
         SELECT format('ALTER TABLE %I ALTER %I SET (%I = %L)', relname, attname, option_name, option_value)
@@ -256,7 +315,7 @@ BEGIN
         EXECUTE command;
     END LOOP;
 
-    -- 8. Copy the rows, except for the purge's progress, which refers to blocks of the old tables.
+    -- 9. Copy the rows, except for the purge's progress, which refers to blocks of the old tables.
     FOREACH item IN ARRAY array_remove(tables, 'idempotency_purge_state') LOOP
         SELECT format('INSERT INTO %1$I (%2$s) SELECT %2$s FROM idempotency_switch.%1$I',
                       item, string_agg(quote_ident(attname), ', ')) INTO command
@@ -267,7 +326,7 @@ BEGIN
     END LOOP;
     DROP SCHEMA idempotency_switch CASCADE;
 
-    -- 9. Grant the access levels. That also grants USAGE on the schema, which must not readmit a role that lacked it.
+    -- 10. Grant the access levels. That also grants USAGE on the schema, which must not readmit a role that lacked it.
     FOREACH command IN ARRAY grants LOOP
         EXECUTE command;
     END LOOP;

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.hosted
 
 [INSTALL] = steps("hosted", "Install")
 [SWITCH] = steps("switch-editions", "Move to the extension")
-[MOVE_BACK] = steps("switch-editions", "Move from the extension")
+LIST_ADDITIONS, MOVE_BACK = steps("switch-editions", "Move from the extension")
 REMOVE, REINSTALL = steps("switch-editions", "Remove the extension")
 RELEASES = sorted(path.parent.name for path in ROOT.glob("tests/upgrade/*/hosted.sql"))
 
@@ -133,6 +133,8 @@ def test_switch_keeps_privileges_and_storage(sh, shop):
         GRANT ALL ON ALL FUNCTIONS IN SCHEMA idempotency TO blanket;
         GRANT ALL ON idempotency_grant TO blanket;
         ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO blanket;
+        ALTER TABLE account CLUSTER ON account_pkey, REPLICA IDENTITY USING INDEX account_pkey;
+        ALTER TABLE request_result REPLICA IDENTITY NOTHING;
         ALTER INDEX idempotency_record_pkey SET (fillfactor = 70), SET TABLESPACE "fast disk";
         ALTER TABLE idempotency_record SET TABLESPACE "fast disk", REPLICA IDENTITY FULL,
             SET (autovacuum_vacuum_scale_factor = 0.1, toast.autovacuum_enabled = off),
@@ -143,7 +145,8 @@ def test_switch_keeps_privileges_and_storage(sh, shop):
         SELECT oid, nspacl FROM pg_namespace WHERE nspname ~ '^idempotency';
         SELECT c.relname, c.relacl, c.reloptions, c.reltablespace, c.relreplident, t.reloptions
           FROM pg_class AS c LEFT JOIN pg_class AS t ON t.oid = c.reltoastrelid
-         WHERE c.relname IN ('account', 'idempotency_record', 'idempotency_record_pkey') ORDER BY 1;
+         WHERE c.relname IN ('account', 'request_result', 'idempotency_record', 'idempotency_record_pkey') ORDER BY 1;
+        SELECT indexrelid::regclass, indisclustered, indisreplident FROM pg_index WHERE indisclustered;
         SELECT attname, attacl, attoptions @> '{n_distinct=-0.5}', attstattarget, attcompression, attstorage
           FROM pg_attribute
          WHERE attrelid = 'account'::regclass
@@ -194,6 +197,44 @@ def test_switch_names_what_it_would_lose(sh, shop):
     query(sh, "GRANT SELECT ON account TO PUBLIC", PGUSER="app")
     error = rejection(sh)
     assert [name for name in additions if name not in error] == []
+
+
+@pytest.mark.oldest_version
+def test_switch_rejects_an_unreadable_timeout(sh, shop):
+    def set_timeouts(*values):
+        targets = "ROLE app", "ROLE app IN DATABASE shop", "DATABASE shop", "ROLE ALL", "FUNCTION public.sell"
+        pairs = zip(targets, values, strict=True)
+        administer(sh, "".join(f"ALTER {target} SET idempotency.wait_timeout = $${it}$$;" for target, it in pairs))
+
+    administer(sh, "ALTER DATABASE postgres SET idempotency.wait_timeout = 'in another database'")
+    assert '"9sec" for the server' in rejection(sh, f"PGOPTIONS=--idempotency.wait_timeout=9sec {SWITCH}")
+    set_timeouts("1 second", "1m", "00:00:02", "30d", "'); --")
+    assert re.findall(r'"(.*)" for (.*)', rejection(sh).partition("ERROR")[2]) == [
+        ("30d", "all roles"),
+        ("00:00:02", "database shop"),
+        ("'); --", "function public.sell(jsonb)"),
+        ("1 second", "role app"),
+        ("1m", "role app in database shop"),
+    ]
+    set_timeouts("-1", "1.5 s", "2min", "0", "500ms")
+    switch(sh)
+    assert query(sh, "SELECT FROM current_request(); SHOW idempotency.wait_timeout", PGUSER="app") == "1500ms"
+
+
+def test_switch_rejects_new_row_security(sh, shop):
+    administer(sh, """
+        CREATE FUNCTION public.secure() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+            EXECUTE format('ALTER TABLE IF EXISTS %s ENABLE ROW LEVEL SECURITY', current_setting('test.name'));
+        END $$;
+        CREATE EVENT TRIGGER secure_tables ON ddl_command_end WHEN TAG IN ('CREATE TABLE')
+            EXECUTE FUNCTION public.secure()""")
+    # The second is a table only in the extension.
+    for table in "account", "idempotency_grant":
+        error = rejection(sh, f"PGOPTIONS=--test.name=idempotency.{table} {SWITCH}")
+        assert f"row-level security on {table}," in error and "secure_tables" in error
+    administer(sh, "ALTER EVENT TRIGGER secure_tables DISABLE")
+    switch(sh)
+    assert query(sh, "SELECT debit_once(1, 'new', 1) IS NOT NULL", PGUSER="app") == "t"
 
 
 def test_switch_rejects_other_roles(sh, shop):
@@ -272,6 +313,16 @@ def test_switch_is_interrupted(sh, shop):
     assert state(sh) == before
 
 
+def move_back(major):
+    """Returns the commands that copy the database shop to the database moved."""
+    move = f'cd "$OUT"; OLD=shop NEW=moved\n{MOVE_BACK}'
+    if major >= 17:
+        return move
+    [line] = re.findall(r"delete the line `(.*?)` from both files", prose("switch-editions"))
+    load = "psql -X -1"
+    return "use_conda postgresql=17; " + move.replace(load, f"sed -i '/^{line}$/d' keys.sql rest.sql && {load}")
+
+
 @pytest.mark.one_version
 def test_switch_back(sh, shop, major):
     switch(sh)
@@ -284,10 +335,7 @@ def test_switch_back(sh, shop, major):
         INSERT INTO public.holder VALUES (1)""")
     administer(sh, "CREATE DATABASE moved OWNER tenant")
     follow(sh, INSTALL, PGDATABASE="moved")
-    move = f'cd "$OUT"; OLD=shop NEW=moved\n{MOVE_BACK}'
-    if major < 17:
-        [line] = re.findall(r"delete the line `(.*?)` from both files", prose("switch-editions"))
-        move = "use_conda postgresql=17; " + move.replace("psql", f"sed -i '/^{line}$/d' keys.sql rest.sql && psql")
+    move = move_back(major)
     assert "keep_request" in follow(sh, f"{move} || true").partition("ERROR")[2]
 
     query(sh, "SELECT drop_operation('digest:v1'), drop_operation('accept:v1')")
@@ -303,6 +351,35 @@ def test_switch_back(sh, shop, major):
         "accept_messages('s', '{digest}', '{1}')",
     ):
         assert sh.run('! sql -v VERBOSITY=sqlstate -c "SELECT $1"', call) == "ERROR:  0A000"
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("schema", ["idempotency", "public"])
+def test_switch_back_lists_additions(sh, owner, major, schema):
+    administer(sh, f"ALTER ROLE ALL SET search_path = {schema}; CREATE DATABASE moved OWNER tenant")
+    query(sh, f"CREATE SCHEMA idempotency; CREATE EXTENSION idempotency;\n{APPLICATION}\n{NEWER_RECORDS}")
+    assert query(sh, LIST_ADDITIONS) == ""
+    # The dump must bring this function, although it is in the extension's schema.
+    query(sh, "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'")
+    additions = {
+        "account|constraint|account_balance_check1": "ALTER TABLE account ADD CHECK (balance < 1e9)",
+        "account|index|account_balance_idx": "CREATE INDEX ON account (balance)",
+        "account|policy|own": "CREATE POLICY own ON account USING (account_id = 1)",
+        "account|row-level security|": "ALTER TABLE account ENABLE ROW LEVEL SECURITY",
+        "account|trigger|audit": "CREATE TRIGGER audit AFTER DELETE ON account EXECUTE FUNCTION audit()",
+        "idempotency_record|index|idempotency_record_state_idx": "CREATE INDEX ON idempotency_record (state)",
+    }
+    before = state(sh)
+    query(sh, ";".join(additions.values()))
+    listed = query(sh, LIST_ADDITIONS).splitlines()
+    assert listed == list(additions)
+
+    sh.env["PGDATABASE"] = "moved"
+    follow(sh, INSTALL.replace("= idempotency", f"= {schema}"))
+    follow(sh, move_back(major))
+    query(sh, ";".join([*map(additions.get, listed), GRANT, "GRANT SELECT ON account TO app"]))
+    assert (query(sh, HAS_EXTENSION), state(sh)) == ("f", before)
+    assert query(sh, "SELECT account_id FROM account", PGUSER="app") == "1"
 
 
 def test_switch_off_and_reinstall(sh, shop):
