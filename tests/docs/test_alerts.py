@@ -19,6 +19,7 @@ PANELS = json.loads((ROOT / "examples/grafana/grafana-dashboard.json").read_text
 CHECKLIST = re.findall(r"```(?:pg)?sql\n([^`]*'Idempotency[^`]*)```", (ROOT / "docs/monitoring.md").read_text())
 MANUAL = re.findall(r"^\| `(Idempotency\w+)` \| (\w+) \| (.*?) \|", (ROOT / "docs/monitoring.md").read_text(), re.M)
 SEVERITY = {name: severity for name, severity, _ in MANUAL}
+RECOVERY_JOBS = "public.recovery_jobs (operation text PRIMARY KEY, succeeded_at timestamptz NOT NULL DEFAULT now())"
 FAILED = "IdempotencyMonitoringFailed"
 EDITIONS = {
     "extension": "CREATE EXTENSION idempotency SCHEMA idempotency",
@@ -245,8 +246,7 @@ def test_alerts_fire(sh, prometheus, name):
     expect(set(), CHECKLIST[:1])
 
     # The role cannot read the job's table. The exporter still serves the query's previous result.
-    columns = "operation text PRIMARY KEY, succeeded_at timestamptz NOT NULL DEFAULT now()"
-    owner(f"CREATE TABLE public.recovery_jobs ({columns})", "GRANT USAGE ON SCHEMA public TO monitor")
+    owner(f"CREATE TABLE {RECOVERY_JOBS}", "GRANT USAGE ON SCHEMA public TO monitor")
     expect({(FAILED, "")})
 
     owner("GRANT SELECT ON public.recovery_jobs TO monitor", "\\i tests/docs/alerts.sql")
@@ -271,3 +271,25 @@ def test_alerts_fire(sh, prometheus, name):
         "SELECT count(fail_attempt('shop', 'charge:v1', key, token)) FROM charges",
     )
     expect(alerts | {("IdempotencyAttemptsAccumulate", "charge:v1")})
+
+
+def test_alerts_on_a_standby(sh, start_server):
+    """The page names the alerts that a standby misses. Prepared transactions appear there after its promotion."""
+    start_server("shared_preload_libraries = idempotency")
+    script = """. tests/harness/scenario.sh; . tests/harness/standby.sh
+                sql -c "$1" -f tests/docs/alerts.sql >/dev/null
+                sql -c "$2" >"$OUT/primary"
+                create_standby; standby_ctl start
+                sql -h "$STANDBY" -c "$2" >"$OUT/standby"
+                standby_ctl promote
+                sql -h "$STANDBY" -c "$2" >"$OUT/promoted" """
+    install = f"CREATE SCHEMA idempotency; {EDITIONS['extension']}; CREATE TABLE {RECOVERY_JOBS}"
+    sh.run(script, install, lowered("".join(CHECKLIST)))
+    primary, standby, promoted = (
+        set(re.findall(r"^Idempotency\w+", (sh.folder / it).read_text(), re.M))
+        for it in ("primary", "standby", "promoted")
+    )
+    section = (ROOT / "docs/monitoring.md").read_text().partition("### Watch the primary")[2].partition("\n#")[0]
+    assert primary == SEVERITY.keys() - {FAILED}
+    assert primary - standby == set(re.findall(r"^\| `(\w+)`", section, re.M))
+    assert promoted - standby == {"IdempotencyTransactionPrepared"}
