@@ -1,41 +1,92 @@
-"""Celery tasks that take effect once, however often they are delivered. Run them with: celery --app worker worker"""
+"""The Celery tasks of docs/jobs.md. Run them with: celery --app worker worker"""
 
 # Celery has no type annotations.
 # mypy: disable-error-code="import-untyped, untyped-decorator, no-any-unimported"
 
 import os
+from collections.abc import Sequence
 
-import psycopg
-import requests
+import httpx
 from celery import Celery, Task
-from pg_idempotency import Attempt, InProgressError, ResponseNotStoredError, attempt, consume
-
-app = Celery()  # CELERY_BROKER_URL names the broker.
-TEMPORARY = requests.RequestException, psycopg.OperationalError, ResponseNotStoredError
-
-
-@app.task(bind=True, acks_late=True, reject_on_worker_lost=True)
-def place_order(task: Task, customer: str, item: str) -> bool:
-    def insert(connection: psycopg.Connection) -> None:
-        connection.execute("INSERT INTO orders (customer, item) VALUES (%s, %s)", [customer, item])
-
-    with psycopg.connect() as connection:
-        return consume(connection, "place-order", task.request.id, None, insert, commit=True)
-
-
-# The mail service deduplicates by idempotency key, so the contract of send-receipt:v1 is repeatable.
-@app.task(
-    bind=True, acks_late=True, reject_on_worker_lost=True, autoretry_for=TEMPORARY, retry_backoff=True, max_retries=20
+from pg_idempotency import (
+    Attempt,
+    NotPerformedError,
+    OutcomeUnknownError,
+    RequestMismatchError,
+    Result,
+    attempt,
+    consume,
 )
-def send_receipt(task: Task, address: str) -> None:
-    def send(current: Attempt) -> dict[str, str]:
-        headers = {"Idempotency-Key": current.provider_key}
-        response = requests.post(os.environ["MAIL_URL"], json=current.request, headers=headers, timeout=20)
-        response.raise_for_status()
-        return {"message": response.json()["id"]}
+from sqlalchemy import create_engine, text
+from sqlalchemy.orm import Session
 
+app = Celery()
+# Unlike a plain connection, a pool replaces a connection that is lost.
+engine = create_engine("postgresql+psycopg://", pool_pre_ping=True)
+
+
+class RefusedError(Exception):
+    """The provider will never accept this email."""
+
+
+FINAL = OutcomeUnknownError, RequestMismatchError, RefusedError
+OPTIONS = {
+    "bind": True,
+    # Deliver the task again if its worker is killed.
+    "acks_late": True,
+    "reject_on_worker_lost": True,
+    # Retry InProgressError, database errors and any other error that
+    # is not final, for about an hour.
+    "autoretry_for": (Exception,),
+    "dont_autoretry_for": FINAL,
+    "retry_backoff": True,
+    "max_retries": 20,
+}
+
+
+@app.task(**OPTIONS)
+def place_order(
+    task: Task, customer: str, item: str, notify: Sequence[str] = ()
+) -> None:
+    order = {"customer": customer, "item": item}
+
+    def insert(session: Session) -> None:
+        # Returning means "done". To run again later, raise an error.
+        sql = text("INSERT INTO orders VALUES (:customer, :item)")
+        session.execute(sql, order)
+
+    with Session(engine) as session:
+        consume(session, "place-order", task.request.id, order, insert,
+                commit=True)
+
+    # Also after a duplicate: the first delivery may have crashed here.
+    for index, address in enumerate(notify):
+        mail = {"to": address, "text": f"Ordered: {item}"}
+        mail_id = f"{task.request.id}-mail-{index}"
+        send_mail.apply_async([mail], task_id=mail_id)
+
+
+def post_mail(current: Attempt) -> Result:
     try:
-        with psycopg.connect() as connection:
-            attempt(connection, "mail", "send-receipt:v1", task.request.id, {"to": address}, send)
-    except InProgressError as error:  # The lease of a killed worker has not ended yet.
-        raise task.retry(countdown=(error.retry_after or 0) + 1) from error
+        # Exactly one request: httpx.post() does not retry.
+        response = httpx.post(
+            os.environ["MAIL_URL"], json=current.request,
+            follow_redirects=False, timeout=20)
+    except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+        raise NotPerformedError("could not connect") from error
+    status = response.status_code
+    if status == 429:
+        raise NotPerformedError("rate limited")
+    if status in (400, 422):
+        return Result(None, http_status=status, refused=True)
+    response.raise_for_status()  # The email may have been sent.
+    return Result(None, http_status=status)
+
+
+@app.task(**OPTIONS)
+def send_mail(task: Task, mail: dict[str, str]) -> None:
+    with Session(engine) as session:
+        outcome = attempt(session, "mail", "send-mail:v1",
+                          task.request.id, mail, post_mail)
+    if outcome.state == "refused":
+        raise RefusedError(f"status {outcome.http_status}")

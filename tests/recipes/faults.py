@@ -72,13 +72,13 @@ def failing_once(database, table, error="serialization_failure"):
 
 
 @contextmanager
-def paused(database, table, at_commit=False):
-    """Makes writes to `table` wait, until the yielded function is called or the block ends."""
+def paused(database, table, at_commit=False, when="true"):
+    """Makes writes to `table` wait if `when` holds, until the yielded function is called or the block ends."""
 
     def resume():
         database.execute("SELECT pg_advisory_unlock_all()")
 
-    with trigger(database, table, "PERFORM pg_advisory_xact_lock_shared(1)", at_commit):
+    with trigger(database, table, f"PERFORM pg_advisory_xact_lock_shared(1) WHERE {when}", at_commit):
         database.execute("SELECT pg_advisory_lock(1)")
         try:
             yield resume
@@ -125,7 +125,7 @@ def lost_commit_reply():
 
 
 @contextmanager
-def http_server(respond):
+def http_server(respond, port=0):
     """Yields a loopback server's URL. `respond(request, body)` returns (status, headers, text), or None to hang up."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -144,7 +144,7 @@ def http_server(respond):
         def log_message(self, *arguments):
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         try:
             yield f"http://127.0.0.1:{server.server_port}"

@@ -20,7 +20,7 @@ def run_suite(sh, name, frameworks, markers):
         sh.env["EXTRA_APPS"] = "django_atomic fastapi_sync"
     if LONG or "axum" in sh.env["FRAMEWORKS"]:
         sh.export(sh.once("axum", "FRAMEWORKS=axum axum_programs; declare -p AXUM_PROGRAMS"))
-    code = """need redis-server; need curl; web_database "$1"; cd "$WEB_TREE/tests/conformance"
+    code = """need curl; web_database "$1"; cd "$WEB_TREE/tests/conformance"
               SERVER_LOG=$CLUSTER/server.log in_web "${@:3}" pytest suite -m "$2" """
     pool = [ROOT / "tests/clients/pgbouncer/pooled"] * (connection == "pgbouncer")
     sh.run(code, edition, markers, *pool, expect=r"\d passed")

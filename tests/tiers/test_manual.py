@@ -9,8 +9,8 @@ from harness.shell import ROOT
 PAGES = 'python3 -B tests/docs/pages.py "$ROOT"'
 CHAPTERS = subprocess.check_output([sys.executable, "-B", ROOT / "tests/docs/pages.py", ROOT, "chapters"], text=True)
 CREATE_EXTENSION = "sql -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION idempotency SCHEMA idempotency'"
-# The Kafka tests mostly wait, so they run concurrently with the others.
-RECIPES = {"recipes": "--ignore test_kafka.py", "kafka": "test_kafka.py"}
+# The tests of Kafka and of the job queues mostly wait, so they run concurrently with the others.
+RECIPES = {"recipes": "--ignore test_kafka.py --ignore test_jobs.py", "kafka": "test_kafka.py"}
 NEED_CHROMIUM = 'need "${CHROMIUM:-chromium}" chromium'
 
 
@@ -48,6 +48,15 @@ def test_reference(sh, database):
 def test_recipes(sh, database, seed, name):
     sh.once("recipes", "recipes_packages; need_node; recipes_node_packages")
     code = f"{NEED_CHROMIUM}; cd tests/recipes; RECIPES_NODE=$WEB/recipes_node in_python recipes pytest {RECIPES[name]}"
+    sh.run(code, expect=r"\d passed")
+
+
+@pytest.mark.recipes
+@pytest.mark.one_version
+def test_jobs(sh, web, database):
+    """The conformance suite's environment has Celery, BullMQ and the compiled example."""
+    code = """need redis-server; need pgrep procps; cd tests/recipes
+              JOBS_DIST=$WEB_TREE/examples/jobs/dist in_web python3 -m pytest test_jobs.py"""
     sh.run(code, expect=r"\d passed")
 
 

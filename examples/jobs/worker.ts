@@ -1,0 +1,92 @@
+// The BullMQ workers of docs/jobs.md. Run them with: npx tsc && node dist/worker.js
+
+import {
+  DelayedError, type Job, UnrecoverableError, Worker,
+} from 'bullmq';
+import pg from 'pg';
+import {
+  type Attempt, attempt, consume, InProgressError, NotPerformedError,
+  OutcomeUnknownError, RequestMismatchError, Result,
+} from 'pg-idempotency';
+import { connection, type Mail, mails, type Order } from './queues.js';
+
+const pool = new pg.Pool();
+const FINAL = [OutcomeUnknownError, RequestMismatchError];
+
+function start<T>(queue: string, run: (job: Job<T>) => Promise<void>) {
+  return new Worker<T>(queue, async (job, token) => {
+    try {
+      await run(job);
+    } catch (error) {
+      if (error instanceof InProgressError) {
+        // Wait for the other delivery, without using up a retry.
+        const delay = error.retryAfterMs ?? 1000;
+        await job.moveToDelayed(Date.now() + delay, token);
+        throw new DelayedError();
+      }
+      if (FINAL.some((type) => error instanceof type)) {
+        throw new UnrecoverableError(String(error));
+      }
+      throw error; // BullMQ retries it.
+    }
+  }, { connection });
+}
+
+async function placeOrder(job: Job<Order>): Promise<void> {
+  const { customer, item, notify } = job.data;
+  const order = { customer, item };
+  await consume(pool, 'place-order', job.id!, order, async (tx) => {
+    // Returning means "done". To run again later, throw an error.
+    const sql = 'INSERT INTO orders VALUES ($1, $2)';
+    await tx.query(sql, [customer, item]);
+  });
+
+  // Also after a duplicate: the first delivery may have crashed here.
+  for (const [index, to] of notify.entries()) {
+    const mail = { to, text: `Ordered: ${item}` };
+    await mails.add('mail', mail, { jobId: `${job.id}-mail-${index}` });
+  }
+}
+
+const NOT_CONNECTED = [
+  'ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN', 'UND_ERR_CONNECT_TIMEOUT',
+];
+
+async function postMail({ request }: Attempt<Mail>) {
+  // Exactly one request: fetch() does not retry after a failure.
+  const { ok, status, body } = await fetch(process.env.MAIL_URL!, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify(request),
+    redirect: 'manual',
+    signal: AbortSignal.timeout(20_000),
+  }).catch((error) => {
+    if (!NOT_CONNECTED.includes(error.cause?.code)) throw error;
+    throw new NotPerformedError('could not connect', { cause: error });
+  });
+  body?.cancel().catch(() => {}); // The status is enough.
+  if (status === 429) throw new NotPerformedError('rate limited');
+  if (status === 400 || status === 422) {
+    return new Result(null, { httpStatus: status, refused: true });
+  }
+  // The email may have been sent.
+  if (!ok) throw new Error(`status ${status}`);
+  return new Result(null, { httpStatus: status });
+}
+
+async function sendMail(job: Job<Mail>): Promise<void> {
+  const outcome = await attempt(
+    pool, 'mail', 'send-mail:v1', job.id!, job.data, postMail);
+  if (outcome.state === 'refused') {
+    throw new UnrecoverableError(`status ${outcome.httpStatus}`);
+  }
+}
+
+const workers = [start('orders', placeOrder), start('mails', sendMail)];
+
+async function stop(): Promise<void> {
+  // close() waits for the running jobs.
+  await Promise.all(workers.map((worker) => worker.close()));
+  process.exit(0);
+}
+process.on('SIGTERM', stop).on('SIGINT', stop);
