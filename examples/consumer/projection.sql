@@ -6,8 +6,10 @@ CREATE FUNCTION take_order(message jsonb) RETURNS jsonb LANGUAGE sql AS $$
     RETURNING to_jsonb(order_id)
 $$;
 
--- Messages that cannot be applied, as the broker delivered them. The primary key absorbs redeliveries.
-CREATE TABLE dead_letter (stream_sequence bigint PRIMARY KEY, message_id bytea, body bytea, reason text NOT NULL);
+-- Messages that cannot be applied, as the broker delivered them.
+CREATE TABLE dead_letter (stream_sequence bigint NOT NULL, message_id bytea, body bytea, reason text NOT NULL);
+-- Absorbs redeliveries. The sequence number alone is not enough, because a recreated stream reuses it.
+CREATE UNIQUE INDEX ON dead_letter (stream_sequence, sha256(message_id), sha256(body)) NULLS NOT DISTINCT;
 
 -- Converts one message. A jsonb[] parameter would instead fail the whole batch on \u0000, a lone surrogate or invalid JSON.
 CREATE FUNCTION parse_message(raw_id bytea, body bytea, OUT id text, OUT message jsonb, OUT error text) LANGUAGE plpgsql AS $$
@@ -23,7 +25,7 @@ $$;
 CREATE FUNCTION take_orders(sequences bigint[], ids bytea[], bodies bytea[]) RETURNS SETOF text LANGUAGE sql AS $$
     WITH delivery AS (
         SELECT * FROM unnest(sequences, ids, bodies) WITH ORDINALITY AS d (sequence, raw_id, body), parse_message(raw_id, body)
-    ), result AS (
+    ), result AS MATERIALIZED (
         SELECT * FROM consume_batch('warehouse', ARRAY(SELECT id FROM delivery ORDER BY ordinality),
                                     ARRAY(SELECT message FROM delivery ORDER BY ordinality), 'take_order(jsonb)')
     ), rejected AS (

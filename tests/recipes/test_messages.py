@@ -45,6 +45,16 @@ def test_poison_batch_applies_or_dead_letters_each_message(database):
 
 
 @pytest.mark.extension
+def test_recreated_stream_keeps_each_dead_letter(database):
+    """Every call starts at the same sequence number, and every message is delivered twice."""
+    Consumer().define(database)
+    for message in [("a", 0), ("b", 0), ("b", -1)] * 2:
+        assert take_orders(database, message) == ["failed"]
+    saved = "SELECT message_id, convert_from(body, 'UTF8')::jsonb -> 'grams' AS grams FROM dead_letter ORDER BY 1, 2"
+    assert database.execute(saved).fetchall() == [(b"a", 0), (b"b", -1), (b"b", 0)]
+
+
+@pytest.mark.extension
 def test_server_failure_after_many_poison_messages_undoes_the_batch(database):
     Consumer().define(database)
     messages = [(f"m-{number}", number if number % 3 else 0) for number in range(60)]
@@ -112,14 +122,17 @@ def test_move_from_consume_once_includes_a_running_call(database):
     database.execute("INSERT INTO idempotency.account VALUES (1, 0)")
     credit, move = f"SELECT idempotency.consume_once('billing', '{message}', 1, 50)", recipe.between("BEGIN", "COMMIT")
     overlap(database, lambda one: one.execute(credit), lambda other: run(other, move)).result()
-    assert not value(database, "SELECT idempotency.accept_message('billing', %s)", message)
+    accept = "SELECT idempotency.accept_message('billing', %s)"
+    assert [value(database, accept, each) for each in (message, message.replace("0f", "1f"))] == [False, True]
+    assert value(database, "SELECT balance FROM idempotency.account") == 50
 
 
-def test_webhooks_in_any_order(database):
+@pytest.mark.parametrize("rows", ["SELECT", "INSERT INTO subscription VALUES ('sub_1', 'incomplete', NULL)"])
+def test_webhooks_in_any_order(database, rows):
     upsert = Recipe("jobs.md", "Webhooks").define(database).find("INSERT")
     events = [upsert.replace("'active', 2", state) for state in ("'new', 1", "'active', 2", "'canceled', 3")]
     for subscriber, order in enumerate(itertools.permutations(events)):
-        database.execute("TRUNCATE subscription")
+        database.execute(f"TRUNCATE subscription; {rows}")
         for event in order * 2:
             consume(database, str(subscriber), event, None, lambda one, event=event: one.execute(event), commit=True)
         assert value(database, "SELECT status FROM subscription") == "canceled"
