@@ -2,7 +2,7 @@
 
 import psycopg
 import pytest
-from faults import count, failing, overlap, value
+from faults import count, failing, failing_once, overlap, value
 from manual import ROOT, Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
@@ -50,6 +50,16 @@ def test_refusal_discards_the_work_and_is_replayed(database):
     statements = Recipe("requests.md", "Refusals").between("BEGIN;", "COMMIT")
     run(database, [*statements[:3], "INSERT INTO payment (cents) VALUES (1)", *statements[3:]])
     assert (value(database, statements[1]), count(database, "payment")) == ("refused", 0)
+
+
+@pytest.mark.parametrize("error", ["deadlock_detected", "lock_not_available", "serialization_failure"])
+def test_reworded_error_is_not_a_refusal(database, error):
+    PAYMENT.define(database)
+    Recipe("requests.md", "Refusals").define(database)
+    call = """SELECT state FROM idempotency.run_once('shop-7', 'pay:v1', 'k', '{"cents": 5}', 'pay(jsonb)')"""
+    with failing_once(database, "payment", error), pytest.raises(psycopg.OperationalError, match="payment failed"):
+        database.execute(call)
+    assert (value(database, call), count(database, "payment")) == ("completed", 1)
 
 
 def test_transient_status_discards_the_work(database):
