@@ -31,6 +31,8 @@ OPTIONAL = [
     "ninja.operation:PathView _ninja_operation",
     "psycopg:Connection _num_transactions",
     "rest_framework.request:Request _request",
+    "sqlalchemy.orm.attributes:AttributeEventToken key",
+    "sqlalchemy.orm.collections:CollectionAdapter __iter__ append_with_event remove_with_event",
     "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
     "sqlalchemy.pool:QueuePool _max_overflow",
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
@@ -98,6 +100,30 @@ def session_connections(transaction: object) -> Any:
 
 def has_before_commit_listener(session: object) -> bool:
     return bool(_get(session, "dispatch", "sqlalchemy.orm.Session").before_commit)
+
+
+def attribute_name(initiator: object) -> str:
+    """Returns the name of the attribute that has fired an event."""
+    return str(_get(initiator, "key", "sqlalchemy.orm.AttributeEventToken"))
+
+
+def collection_members(collection: object) -> Any:
+    """Iterates over a relationship's collection, which may be a list, a set, a dictionary or a custom class."""
+    return _adapter_method(collection, "__iter__")()
+
+
+def add_member(collection: object, member: object) -> None:
+    _adapter_method(collection, "append_with_event")(member)
+
+
+def remove_member(collection: object, member: object) -> None:
+    _adapter_method(collection, "remove_with_event")(member)
+
+
+def _adapter_method(collection: Any, name: str) -> Any:
+    from sqlalchemy.orm.collections import collection_adapter
+
+    return _get(collection_adapter(collection), name, "sqlalchemy.orm.collections.CollectionAdapter")
 
 
 def redirect_bind(transaction: Any, bind: object, connection: object) -> None:
