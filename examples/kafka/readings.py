@@ -12,10 +12,11 @@ from confluent_kafka.admin import AdminClient
 SUBSCRIBER = "climate"
 GENERATION = 1  # Increase it only to recover from a truncated log; see README.md.
 APPLY = """
+    WITH fresh AS MATERIALIZED (
+        SELECT * FROM idempotency.accept_positions(%(subscriber)s, %(stream)s, %(offsets)s::bigint[])
+         WHERE verdict = 'accepted')
     INSERT INTO reading (stream, "position", body)
-    SELECT %(stream)s, "position", (%(bodies)s::bytea[])[ordinality]
-      FROM idempotency.accept_positions(%(subscriber)s, %(stream)s, %(offsets)s::bigint[])
-     WHERE verdict = 'accepted'
+    SELECT %(stream)s, "position", (%(bodies)s::bytea[])[ordinality] FROM fresh
 """
 
 

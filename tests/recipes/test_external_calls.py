@@ -4,7 +4,7 @@ from functools import partial
 
 import psycopg
 import pytest
-from faults import count, expire_leases, failing, lost_commit_reply, overlap, value
+from faults import connect, count, expire_leases, failing, lost_commit_reply, overlap, value
 from manual import ROOT, Recipe, run
 from pg_idempotency import attempt
 
@@ -70,10 +70,13 @@ def test_webhook_arrives_before_the_packages_record(shop):
 
 def test_replaced_worker_writes_nothing(shop):
     variables = run(shop, [BEGIN])
-    run(shop, [EXPIRE, BEGIN])
+    successor = run(shop, [EXPIRE, BEGIN])
     with pytest.raises(psycopg.errors.InvalidParameterValue), shop.transaction():
         record(shop, variables)
     assert count(shop, "payment") == 0
+    with shop.transaction():
+        record(shop, successor)
+    assert (count(shop, "payment"), count(shop, "receipt"), state_of_first_try(shop)) == (1, 1, "completed")
 
 
 def test_two_workers_claim_an_attempt_once(database):
@@ -109,6 +112,8 @@ def test_two_operators_decide_once(database):
     verdict = recipe.find("reconcile_attempt")
     second = overlap(database, lambda one: one.execute(verdict), lambda two: two.execute(verdict.replace("AB", "CD")))
     assert isinstance(second.exception(), psycopg.errors.ObjectNotInPrerequisiteState)
+    stored = "SELECT response FROM idempotency.find_attempt('ada', 'http:v1', 'k-1')"
+    assert value(database, stored) == {"booking": "AB12"}
 
 
 def test_verdict_for_an_outage_skips_running_requests(database):
@@ -147,3 +152,40 @@ def test_outbox_worker_crashes(database, repeatable):
         assert count(database, "outbox") == 0
     else:
         assert (second["state"], count(database, "outbox")) == ("unknown", 1)
+
+
+def test_outbox_is_emptied_despite_faults(database):
+    """Each row is named after the fault of its first try. The unknown row comes first, and must not block the rest."""
+    recipe, charged = Recipe(PAGE, "An outbox").define(database), []
+    keys = ["crash_after_call", "crash_before_attempt", "outage", "lost_commit_reply", "none"]
+    faults = set(keys)
+    for key in keys:
+        database.execute(recipe.find("run_sql_once").replace("k-1", key))
+
+    def work():
+        row = run(database, [recipe.find("UPDATE outbox")])
+        key = row["request_key"]
+        fault = key in faults and key
+        faults.discard(key)
+        if fault == "crash_before_attempt":
+            return
+        row = run(database, [recipe.find("begin_attempt")], row)
+        if row["state"] != "acquired":
+            return
+        if fault == "outage":
+            run(database, ["SELECT idempotency.release_attempt(:'scope', 'charge:v1', :'request_key', :'token')"], row)
+            return
+        charged.append(key)
+        if fault == "crash_after_call":
+            expire_leases(database)
+        elif fault == "lost_commit_reply":
+            with lost_commit_reply(), pytest.raises(psycopg.OperationalError), connect() as connection:
+                run(connection, recipe.between("BEGIN", "COMMIT"), row)
+        else:
+            run(database, recipe.between("BEGIN", "COMMIT"), row)
+
+    for _ in keys * 2:
+        work()
+    assert sorted(charged) == sorted(keys)
+    for table in "outbox", "idempotency.idempotency_attention":
+        assert value(database, f"SELECT array_agg(request_key) FROM {table}") == ["crash_after_call"]

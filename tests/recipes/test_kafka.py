@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from confluent_kafka import Producer, cimpl
-from faults import PATIENCE, count, failing_once, lost_commit_reply, until, value
+from faults import PATIENCE, count, failing_once, lost_commit_reply, trigger, until, value
 from manual import ROOT, Recipe
 
 EXAMPLE = ROOT / "examples/kafka"
@@ -110,6 +110,15 @@ def test_rollback_and_lost_reply(database, topic):
         topic.check()
 
 
+def test_restart_after_a_record_that_cannot_be_applied(database, topic):
+    topic.produce()
+    with trigger(database, "reading", "IF NEW.body = '21' THEN RAISE check_violation; END IF"):
+        assert b"CheckViolation" in topic.start_consumer(stderr=subprocess.PIPE).communicate(timeout=PATIENCE)[1]
+    topic.produce()
+    topic.start_consumer()
+    topic.check()
+
+
 def test_recreated_topic_then_a_position_that_is_not_in_the_log(database, topic):
     topic.produce()
     first = topic.start_consumer()
@@ -121,7 +130,8 @@ def test_recreated_topic_then_a_position_that_is_not_in_the_log(database, topic)
     recreated.produce()
     second = recreated.start_consumer()
     until(lambda: count(database, 'idempotency.accepted_position WHERE "position" = 19') == PARTITIONS)
-    assert count(database, "reading") == topic.sent + recreated.sent
+    bodies = value(database, "SELECT array_agg(body) FROM reading")
+    assert sorted(map(int, bodies)) == sorted([*range(topic.sent), *range(recreated.sent)])
     second.kill()
 
     database.execute('UPDATE idempotency.accepted_position SET "position" = 1000')

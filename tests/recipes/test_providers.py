@@ -64,16 +64,18 @@ def sdk_call(sdk, url, monkeypatch):
     [
         ([(True, None)] + [(False, 429)] * 9, "unknown", 1),
         ([(True, None)], "unknown", 1),
-        ([(False, 429)] * 9, "abandoned", 0),
+        ([(False, 429)] * 9, "completed", 1),
     ],
     ids=["lost_then_429", "lost", "429"],
 )
 def test_sdk_retries(database, provider, monkeypatch, sdk, script, state, performed):
     provider.script += script
     call = sdk_call(sdk, provider.url, monkeypatch)
-    with suppress(Exception):
-        attempt(database, "s", "call:v1", "k", {}, call)
-    assert value(database, "SELECT state FROM idempotency.abandon_request('s', 'call:v1', 'k')") == state
+    for _ in range(2):  # The retry finds that the provider has recovered.
+        with suppress(Exception):
+            attempt(database, "s", "call:v1", "k", {}, call)
+        provider.script.clear()
+    assert value(database, "SELECT state FROM idempotency.find_attempt('s', 'call:v1', 'k')") == state
     assert len(provider.performed) == performed
 
 
