@@ -42,7 +42,8 @@ DECLARE
     command text;
     item text;
 
-    -- Every value of idempotency.wait_timeout that can apply in this database.
+    -- The values of idempotency.wait_timeout that can apply in this database. The server's own value is missing if this
+    -- session overrides it, because an ordinary role cannot read the configuration files.
     timeouts CURSOR FOR
         WITH configured (place, settings) AS (
             SELECT COALESCE(NULLIF(concat_ws(' in ', 'role ' || NULLIF(setrole, 0)::regrole,
@@ -236,7 +237,7 @@ BEGIN
         RAISE invalid_parameter_value USING
             MESSAGE = 'the extension cannot read these values of idempotency.wait_timeout, so nothing was changed',
             DETAIL = problems,
-            HINT = 'As a superuser, set each to a value such as 2s or 500ms, which both editions accept. '
+            HINT = 'As a superuser, set each to a value that both editions accept, such as 2s, or -1 for no limit. '
                    'Then run this file again.';
     END IF;
     SELECT string_agg(c.oid::regclass::text, ', ' ORDER BY c.relname) INTO problems

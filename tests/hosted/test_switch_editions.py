@@ -366,11 +366,12 @@ def test_switch_back_lists_additions(sh, owner, major, schema):
         "account|index|account_balance_idx": "CREATE INDEX ON account (balance)",
         "account|policy|own": "CREATE POLICY own ON account USING (account_id = 1)",
         "account|row-level security|": "ALTER TABLE account ENABLE ROW LEVEL SECURITY",
+        "account|rule|keep": "CREATE RULE keep AS ON DELETE TO account DO INSTEAD NOTHING",
         "account|trigger|audit": "CREATE TRIGGER audit AFTER DELETE ON account EXECUTE FUNCTION audit()",
         "idempotency_record|index|idempotency_record_state_idx": "CREATE INDEX ON idempotency_record (state)",
     }
     before = state(sh)
-    query(sh, ";".join(additions.values()))
+    query(sh, ";".join([*additions.values(), f"GRANT CREATE ON SCHEMA {schema} TO app"]))
     listed = query(sh, LIST_ADDITIONS).splitlines()
     assert listed == list(additions)
 
@@ -378,6 +379,8 @@ def test_switch_back_lists_additions(sh, owner, major, schema):
     follow(sh, INSTALL.replace("= idempotency", f"= {schema}"))
     follow(sh, move_back(major))
     query(sh, ";".join([*map(additions.get, listed), GRANT, "GRANT SELECT ON account TO app"]))
+    assert "REVOKE CREATE" in query(sh, "SELECT * FROM verify_idempotency()")
+    query(sh, f"REVOKE CREATE ON SCHEMA {schema} FROM app")
     assert (query(sh, HAS_EXTENSION), state(sh)) == ("f", before)
     assert query(sh, "SELECT account_id FROM account", PGUSER="app") == "1"
 
@@ -385,5 +388,8 @@ def test_switch_back_lists_additions(sh, owner, major, schema):
 def test_switch_off_and_reinstall(sh, shop):
     switch(sh)
     before = state(sh)
+    query(sh, "ALTER TABLE account ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+    assert "would be affected by row-level security" in sh.run('! sql <<<"$1" 2>&1', REMOVE)
+    query(sh, "ALTER TABLE account NO FORCE ROW LEVEL SECURITY")
     assert query(sh, f"{REMOVE}\n{HAS_EXTENSION};\n{REINSTALL}\n{GRANT}") == "f"
     assert state(sh) == before
