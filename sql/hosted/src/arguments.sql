@@ -131,15 +131,6 @@ BEGIN
     END IF;
 END $$;
 
--- Only 0.9.0 calls this function. It remains for one release, for the calls that wait behind the update.
-CREATE FUNCTION @extschema@.idempotency_is_plain_call(
-    request_key text, request jsonb, max_key_bytes int4, max_request_bytes int4
-) RETURNS bool
-LANGUAGE sql STABLE
-RETURN octet_length(request_key) <= COALESCE(max_key_bytes, @default_key_bytes@)
-   AND @extschema@.idempotency_is_small(request, max_request_bytes)
-   AND current_setting('idempotency.unknown_operations', true) IS NULL;
-
 -- Whether the session allows an operation that has no contract.
 CREATE FUNCTION @extschema@.idempotency_allows_unknown_operations() RETURNS bool
 LANGUAGE sql STABLE
