@@ -89,18 +89,6 @@ def test_staged_rows_that_are_filtered_out_are_booked_later(database):
     assert [book(1000), value(database, "SELECT count(*) FROM staged")] == [100, 0]
 
 
-def test_several_postings_for_one_wallet_are_all_applied(database):
-    Recipe(BULK_LOAD, "Several messages for one row").define(database)
-    database.execute("""INSERT INTO wallet VALUES (1, 0);
-        INSERT INTO posting VALUES ('a', 1, 1), ('a', 1, 1), ('b', 1, 10), ('c', 2, 100)""")
-    call = "CALL apply_postings()"
-    with failing(database, "wallet"), pytest.raises(psycopg.errors.DiskFull):
-        database.execute(call)
-    overlap(database, lambda one: one.execute(call), lambda other: other.execute(call)).result()
-    database.execute(f"INSERT INTO wallet VALUES (2, 0); {call}")
-    assert value(database, "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet") == [11, 100]
-
-
 def test_import_continues_after_an_error(database):
     next_line = Recipe(BULK_LOAD, "A restartable import").define(database).find("next_line")
 

@@ -59,7 +59,10 @@ CASES = {
         ("shop-7", "change-address:v1", "c-1"), ("Oak", "Ash"), "SELECT version FROM delivery",
         "INSERT INTO delivery VALUES ('o-1', 'Elm Street', 3)",
     ),
-    "where": Case(Recipe("messages.md", "One message"), "INTO line", "line", 2, ("warehouse", "accept:v1", "m-2")),
+    "one_statement": Case(
+        Recipe("messages.md", "In one statement"), "UPDATE wallet", "wallet", 100, ("posting", "accept:v1", "p-1"),
+        None, "SELECT cents FROM wallet", "INSERT INTO wallet VALUES (1, 0)",
+    ),
     "batch": Case(Recipe("messages.md", "A batch"), "CALL", "parcel", 1, ("warehouse", "accept:v1", "m-1")),
     "poison": Case(POISON, "SELECT take_orders", "parcel", 1, ("warehouse", "accept:v1", "m-3")),
     "import": Case(Recipe(ROOT / "examples/bulk-load/README.md", "A restartable import"), "CALL", "movement", 2),
