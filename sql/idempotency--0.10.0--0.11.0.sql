@@ -122,6 +122,28 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.10.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
+    'Internal: planner support function that warns about a statement that can lose a message, and keeps Citus from '
+    'delegating a call that depends on its transaction or session';
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_message(
+    subscriber text,
+    message_id text,
+    message jsonb DEFAULT NULL,
+    wait_timeout interval DEFAULT NULL
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 SUPPORT @extschema@.idempotency_plan_call
+AS 'MODULE_PATHNAME', 'idempotency_accept_message_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.accept_position(
+    subscriber text,
+    stream text,
+    "position" int8,
+    wait_timeout interval DEFAULT NULL
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 SUPPORT @extschema@.idempotency_plan_call
+AS 'MODULE_PATHNAME', 'idempotency_accept_position_0_1';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

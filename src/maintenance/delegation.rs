@@ -3,26 +3,17 @@
 use crate::error::Result;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
-use crate::pg::citus::{self, PlannedCall};
-use crate::pg::transaction;
+use crate::pg::planner::PlannedCall;
+use crate::pg::{citus, transaction};
 use crate::settings;
 use crate::store::Store;
 use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
-sql_functions! {
-    idempotency_plan_call_0_3(SupportRequest) = idempotency_plan_call;
-}
-
-/// The planner support function. It keeps Citus from delegating a call that is part of a larger statement, has a NULL
-/// scope, depends on this session's settings or transaction mode, or is made by a role that Citus cannot connect as.
-fn idempotency_plan_call<'a>(
-    call: &FunctionCall<'a>,
-    request: Option<Option<PlannedCall<'a>>>,
-) -> Result<Datum> {
-    let Some(planned) = request.flatten() else {
-        return Ok(call.nothing());
-    };
+/// Returns the expression that replaces a call, or nothing. It keeps Citus from delegating a call that is part of a
+/// larger statement, has a NULL scope, depends on this session's settings or transaction mode, or is made by a role that
+/// Citus cannot connect as.
+pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()
         || transaction::is_read_only()
@@ -34,7 +25,7 @@ fn idempotency_plan_call<'a>(
     }
     Ok(match settings::wait_timeout() {
         None => call.nothing(),
-        Some(timeout) => with_wait_timeout(call, &planned, timeout)?
+        Some(timeout) => with_wait_timeout(call, planned, timeout)?
             .unwrap_or_else(|| planned.without_delegation()),
     })
 }

@@ -201,7 +201,7 @@ impl<'a> FunctionCall<'a> {
 pub mod argument {
     use super::FunctionCall;
     use crate::pg::arrays;
-    use crate::pg::citus::PlannedCall;
+    use crate::pg::planner::PlannedCall;
     use crate::value;
     use core::ops::RangeFrom;
     use pgrx::pg_sys::{self, Oid};

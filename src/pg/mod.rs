@@ -24,6 +24,7 @@ pub mod jsonb;
 pub mod locks;
 pub mod memory;
 pub mod numeric;
+pub mod planner;
 pub mod printed;
 #[cfg(any(test, feature = "pg_test"))]
 mod printed_tests;

@@ -54,7 +54,7 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0 0.10.0; do
     create_release
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),
@@ -66,7 +66,8 @@ for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0; do
     for node in "${NODES[@]}"; do
         check 'the views list the keys of both rounds' 'keys=11 attention=0' "$(PGUSER=app named on "$node" \
             -c 'SELECT count(*) AS keys FROM idempotency_keys' -c 'SELECT count(*) AS attention FROM idempotency_attention')"
-        check 'planner support remains' t "$(on "$node" -c "SELECT prosupport <> 0 FROM pg_proc WHERE proname = 'debit_once'")"
+        check 'planner support remains' 3 "$(on "$node" -c "SELECT count(*) FROM pg_proc
+            WHERE prosupport <> 0 AND proname IN ('debit_once', 'accept_message', 'accept_position')")"
         check 'reconciliation can be turned off' 'needs_reconciliation=f reconcile=f' "$(PGUSER=keeper named on "$node" \
             -c "SELECT FROM configure_operation('new:v1', '{\"retention\": \"1 day\", \"reconcile\": false}')" \
             -c "SELECT needs_reconciliation('new:v1'), reconcile FROM idempotency_operations WHERE operation = 'new:v1'")"

@@ -39,7 +39,18 @@ wait_for_100_calls() {
     wait_for t sql -c "SELECT last_value > $before + 100 FROM calls"
 }
 
+# The update gives accept_message() a planner support function, which the old library must serve too. Libraries before
+# 0.3.0 lack its symbol, so "Earlier versions" tells their users to reconnect.
+check_messages() {
+    case ${RELEASE##*/} in 0.[12].0) return ;; esac
+    in_session "EXECUTE accept('$1'); EXECUTE accept('$1'); SELECT accept_position('live', '$1', 1)" >"$WORK/output"
+    check "the old session accepts messages $1" 'accept_message=t accept_message=f accept_position=t' \
+        "$(paste -sd ' ' "$WORK/output")"
+}
+
 prepare_session
+in_session "PREPARE accept AS SELECT accept_message('live', \$1)"
+check_messages 'before the update'
 check_session "prepared calls work with the release's library" replayed=f
 wait_for_100_calls
 
@@ -50,6 +61,9 @@ wait_for_100_calls
 update_and_sync live
 check 'the update succeeds under load' "$CURRENT" "$(version_in live)"
 check_session 'the old session works after the extension update' replayed=t
+check_messages 'after the update'
+check_match 'a new session is warned about a statement that can lose a message' 'can lose a message' \
+    "$(sql -c "EXPLAIN DELETE FROM failed WHERE accept_message('live', code)" 2>&1 | matching WARNING)"
 wait_for_100_calls
 
 kill $long_lived $reconnecting

@@ -3,7 +3,7 @@
 //! A delegated call commits on its own and does not see the caller's settings. Citus delegates only if the distribution
 //! argument is a constant, so a planner support function can prevent delegation by wrapping the arguments in COALESCE.
 
-use crate::pg::syscache;
+use crate::pg::planner::PlannedCall;
 use core::ffi::c_void;
 use pgrx::pg_sys::{self, Datum, NodeTag, Oid};
 
@@ -12,39 +12,7 @@ extern "C-unwind" {
     fn ParamsErrorCallback(argument: *mut c_void);
 }
 
-/// A function call that the planner is simplifying.
-pub struct PlannedCall<'a> {
-    expression: &'a pg_sys::FuncExpr,
-    has_parameter_values: bool,
-    /// The innermost error context callback during planning, which shows where the statement comes from.
-    error_context: Option<&'a pg_sys::ErrorContextCallback>,
-}
-
-impl<'a> PlannedCall<'a> {
-    /// Extracts the call from a `SupportRequestSimplify`. Returns `None` for any other support request.
-    ///
-    /// # Safety
-    /// `request` is the argument of a planner support function, and outlives the result.
-    pub unsafe fn of_support_request(
-        request: Datum,
-        error_context: Option<&'a pg_sys::ErrorContextCallback>,
-    ) -> Option<Self> {
-        let request = request.cast_mut_ptr::<pg_sys::SupportRequestSimplify>();
-        // SAFETY: every request starts with its node tag, and a SupportRequestSimplify always has an `fcall`. Its
-        // `root` is null or the planner's state.
-        unsafe {
-            ((*request).type_ == NodeTag::T_SupportRequestSimplify).then(|| PlannedCall {
-                expression: &*(*request).fcall,
-                has_parameter_values: (*request).root.as_ref().is_some_and(|root| {
-                    root.glob
-                        .as_ref()
-                        .is_some_and(|global| !global.boundParams.is_null())
-                }),
-                error_context,
-            })
-        }
-    }
-
+impl PlannedCall<'_> {
     /// Whether the statement comes from the client, rather than from a function or trigger.
     pub fn is_top_level(&self) -> bool {
         // SPI and SQL functions push an error context callback while they plan a statement. A statement from the client
@@ -63,12 +31,9 @@ impl<'a> PlannedCall<'a> {
         // during EXECUTE.
         let is_simple_query =
             self.error_context.is_none() && unsafe { pg_sys::ActivePortal }.is_null();
-        self.has_parameter_values || is_simple_query
-    }
-
-    pub fn function_name(&self) -> String {
-        // SAFETY: the name is null or a NUL-terminated copy.
-        unsafe { syscache::name(pg_sys::get_func_name(self.expression.funcid)) }
+        // SAFETY: `glob` is null or the planner's global state.
+        let global = self.root.and_then(|root| unsafe { root.glob.as_ref() });
+        is_simple_query || global.is_some_and(|global| !global.boundParams.is_null())
     }
 
     /// Returns the call with argument `n`, a `bigint`, replaced by `function(argument, constant)`. The function must

@@ -9,7 +9,6 @@ mod transaction;
 pub use commit::{
     clear_writes, note_local_write, note_remote_write, require_atomic_commit, EmptyInsert,
 };
-pub use delegation::PlannedCall;
 pub use metadata::{
     callable_function, can_log_in, groups_of_shard, is_distributed_by, is_installed,
     is_internal_session, local_group, local_shards, managed_tables, node_holding_key,
