@@ -122,6 +122,106 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.10.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_batch(
+    operation text,
+    may_wait bool,
+    INOUT scopes text[],
+    INOUT keys text[],
+    INOUT requests jsonb[],
+    INOUT comparisons jsonb[],
+    INOUT responses jsonb[],
+    INOUT statuses int4[],
+    INOUT times timestamptz[],
+    OUT written int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- Inserts the rows whose positions are listed in $9.
+    insert_rows CONSTANT text := format($statement$
+        INSERT INTO %s.idempotency_record (scope, operation, request_key, state, request, comparison, response,
+                                           http_status, created_at, completed_at)
+        SELECT b.scope, $1, b.key, 'completed', b.request, b.comparison, b.response, b.status, b.time, b.time
+          FROM unnest($2, $3, $4, $5, $6, $7, $8) WITH ORDINALITY
+              AS b (scope, key, request, comparison, response, status, time, n)
+         WHERE b.n = ANY ($9)
+            ON CONFLICT (scope, operation, request_key) DO NOTHING
+    $statement$, schema);
+    set_timeout CONSTANT text := format('SELECT %s.idempotency_import_set_lock_timeout($1)', schema);
+    session_timeout CONSTANT int4 := 1000 * EXTRACT(epoch FROM current_setting('lock_timeout')::interval);
+    wait_timeout int4;
+    free int8[];
+    held int8[];
+    step int4 := cardinality(keys);
+    inserted int8;
+BEGIN
+    written := 0;
+    -- Lock the table first, so that the lock timeouts below can only come from held keys.
+    EXECUTE format('LOCK TABLE %s.idempotency_record IN ROW EXCLUSIVE MODE', schema);
+    EXECUTE format($statement$
+        SELECT array_agg(b.n) FILTER (WHERE i.is_held IS NOT TRUE), array_agg(b.n) FILTER (WHERE i.is_held)
+          FROM unnest($2, $3) WITH ORDINALITY AS b (scope, key, n),
+              %s.idempotency_imported(b.scope, $1, b.key, NULL::pg_catalog.jsonb, '0'::pg_catalog.jsonb, 200) AS i
+    $statement$, schema) INTO free, held USING operation, scopes, keys;
+
+    -- Waiting while holding inserted keys would block their retries and could deadlock. The check above misses keys
+    -- that are taken after it or on another Citus node; a short timeout and bisection find those.
+    EXECUTE set_timeout USING 100;
+    WHILE cardinality(free) > 0 LOOP
+        BEGIN
+            EXECUTE insert_rows
+              USING operation, scopes, keys, requests, comparisons, responses, statuses, times, free[:step];
+            GET DIAGNOSTICS inserted = ROW_COUNT;
+            written := written + inserted;
+            free := free[step + 1:];
+            step := LEAST(2 * step, cardinality(free));
+        EXCEPTION WHEN lock_not_available THEN
+            IF step = 1 THEN
+                held := held || free[1];
+                free := free[2:];
+            END IF;
+            step := (step + 1) / 2;
+        END;
+    END LOOP;
+
+    IF may_wait AND written = 0 AND held IS NOT NULL THEN
+        EXECUTE format('SELECT LEAST(1000 * EXTRACT(epoch FROM c.wait_timeout), 2147483647)
+                          FROM %s.operation_contract AS c
+                         WHERE c.operation = $1 AND c.wait_timeout IS NOT NULL', schema)
+           INTO wait_timeout USING operation;
+        wait_timeout := COALESCE(wait_timeout, (SELECT s.setting::int4 FROM pg_settings AS s
+                                                 WHERE s.name = 'idempotency.wait_timeout'));
+        -- No limit is -1 for wait_timeout, but 0 for lock_timeout.
+        EXECUTE set_timeout USING CASE WHEN wait_timeout < 0 THEN session_timeout
+                                       ELSE LEAST(GREATEST(wait_timeout, 1), NULLIF(session_timeout, 0)) END;
+        BEGIN
+            EXECUTE insert_rows
+              USING operation, scopes, keys, requests, comparisons, responses, statuses, times, held[:1];
+            GET DIAGNOSTICS written = ROW_COUNT;
+            held := held[2:];
+        EXCEPTION WHEN lock_not_available THEN
+            EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING '55P03', 'another transaction holds a key that is not imported yet',
+                    'The import is incomplete. Run it again, or increase wait_timeout.', 'idempotency_in_progress';
+        END;
+    END IF;
+    EXECUTE set_timeout USING session_timeout;
+
+    IF written > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING 'idempotency_record';
+    END IF;
+    SELECT array_agg(scopes[n]), array_agg(keys[n]), array_agg(requests[n]), array_agg(comparisons[n]),
+           array_agg(responses[n]), array_agg(statuses[n]), array_agg(times[n])
+      INTO scopes, keys, requests, comparisons, responses, statuses, times
+      FROM unnest(held) AS n;
+END
+$function$;
+
 COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
     'Internal: planner support function that warns about a statement that can lose a message, and keeps Citus from '
     'delegating a call that depends on its transaction or session';
@@ -143,6 +243,412 @@ CREATE OR REPLACE FUNCTION @extschema@.accept_position(
 ) RETURNS bool
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 SUPPORT @extschema@.idempotency_plan_call
 AS 'MODULE_PATHNAME', 'idempotency_accept_position_0_1';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
+    table_name pg_catalog.text;
+    is_taken pg_catalog.bool;
+    relation pg_catalog.regclass;
+    is_distributed pg_catalog.bool;
+    statement pg_catalog.text;
+    renamed pg_catalog.int8;
+    total pg_catalog.int8 := 0;
+BEGIN
+    IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
+        -- Fail before waiting for locks, with the server's message.
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL::pg_catalog.text)', schema)
+          USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
+    END IF;
+    -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
+    -- insert under the old name.
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format(
+            'SELECT EXISTS (SELECT 1 FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
+           INTO is_taken USING new_name;
+        IF is_taken THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        relation := format('%s.%I', schema, table_name);
+        EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
+        -- Citus cannot update a distribution column, so the rows are copied and then deleted.
+        SELECT CASE WHEN is_distributed
+                    THEN format('INSERT INTO %1$s (%2$s) SELECT %3$s FROM %1$s AS r WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname), ', '),
+                                    string_agg(COALESCE(c.new_value, format('r.%I', a.attname)), ', '))
+                    ELSE format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation,
+                                string_agg(quote_ident(a.attname) || ' = ' || c.new_value, ', ')) END
+          INTO statement
+          FROM pg_attribute AS a, LATERAL (SELECT CASE
+                   WHEN a.attname = 'subscriber' THEN '$2'
+                   -- A digest includes the old subscriber name and cannot be recomputed, so store that name with it.
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
+                       CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
+                            ELSE r.comparison END$value$
+                   WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
+                                                     ELSE 'accepted_at' END THEN NULL
+                   -- Retention counts from the commit of a late transaction, which may be known only by the old row's
+                   -- xmin. Citus does not expose xmin, so there the retention starts again. The worker reads its own
+                   -- clock, because it could misread the offset of the session's time zone in a parameter.
+                   WHEN is_distributed THEN 'clock_timestamp()'
+                   ELSE format($$COALESCE(NULLIF(%2$s.idempotency_visible_at(r.xmin, r.%1$I), 'infinity'),
+                                          GREATEST(r.%1$I, $4))$$, a.attname, schema)
+               END) AS c (new_value)
+         WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
+        GET DIAGNOSTICS renamed = ROW_COUNT;
+        total := total + renamed;
+        IF is_distributed THEN
+            EXECUTE format('DELETE FROM %s AS r WHERE r.subscriber = $1', relation) USING subscriber;
+        ELSIF renamed > 0 AND table_name <> 'accepted_position' THEN
+            EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING table_name;
+        END IF;
+    END LOOP;
+    RETURN total;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
+    scope text,
+    account_id int8,
+    operation text DEFAULT NULL,
+    request_key text DEFAULT NULL
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    records record;
+    which pg_catalog.text;
+    forgotten pg_catalog.int8 := 0;
+    changed pg_catalog.int8;
+    is_open pg_catalog.bool;
+BEGIN
+    FOR records IN EXECUTE pg_catalog.format($$
+        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
+         WHERE $1 IS NULL
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
+                                                 WHERE o OPERATOR(pg_catalog.=) $1)
+        $$, schema) USING operation
+    LOOP
+        records.state := pg_catalog.replace(records.state, '{schema}', schema);
+        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
+        EXECUTE pg_catalog.format($$
+            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
+             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
+            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
+                records.is_erased, records.state,
+            CASE WHEN records.built_in IS NULL
+                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
+                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
+          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
+        GET DIAGNOSTICS changed = ROW_COUNT;
+        forgotten := forgotten + changed;
+        IF records.built_in IS NULL THEN
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
+            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
+            EXECUTE format($$
+                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
+                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                          FROM %1$s.idempotency_attempt_history AS h
+                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                $$, schema, which, records.mark_gone)
+              USING scope, account_id, operation, request_key, clock_timestamp();
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            forgotten := forgotten + changed;
+            -- The record's condition also works on the history table, whose key columns have the same names.
+            EXECUTE pg_catalog.format($$
+                DELETE FROM %1$s.idempotency_attempt_history AS r
+                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
+                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
+                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
+                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
+                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
+                $$, schema, which) USING scope, account_id, operation, request_key;
+        END IF;
+        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
+        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
+        EXECUTE pg_catalog.format($$
+            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
+            $$, schema, records.table_name, which, records.state)
+           INTO is_open USING scope, account_id, operation, request_key;
+        IF is_open THEN
+            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
+                         ELSE 'request is not finished' END,
+                    'Finish the request, then retry. To finish an attempt, use reconcile_attempt() with verdict '
+                    'completed or refused; after a retry verdict, use begin_attempt() and refuse_attempt().',
+                    'idempotency_wrong_state';
+        END IF;
+    END LOOP;
+    RETURN forgotten;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_unfinished(
+    records regclass,
+    max_rows int4,
+    OUT purged int8,
+    OUT tombstones tid[]
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history. The
+    -- arguments are the schema and a condition on h.scope, by which Citus routes the statement.
+    ended_at CONSTANT text := $$
+        CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+             ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                               AND %s), r.created_at) END$$;
+    mark_gone text;
+    shard_id text;
+    contract record;
+    is_unfinished text;
+    shard record;
+    batch record;
+BEGIN
+    purged := 0;
+    EXECUTE format($$
+        SELECT t.mark_gone, CASE WHEN %1$s.idempotency_is_distributed($1)
+                                 THEN format('get_shard_id_for_distribution_column(%%L, scope)', $1)
+                                 ELSE 'scope IS NULL' END
+          FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
+        $$, schema) INTO mark_gone, shard_id USING records;
+    -- The lock keeps the contract from changing until this batch commits.
+    FOR contract IN EXECUTE format($$
+        SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               %1$s.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM %1$s.operation_contract AS c
+         WHERE NOT c.reconcile AND c.retention IS NOT NULL
+           AND %1$s.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+        $$, schema)
+    LOOP
+        -- Every batch passes over the released attempts, so created_at spares most of them a search of the history.
+        -- The times are parameters, because the server cannot read every offset that it prints.
+        is_unfinished := format($$r.operation = %L AND r.state IN ('pending', 'unknown')
+                                  AND (r.lease_until <> '-infinity' OR r.created_at < $1)$$, contract.operation);
+        -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
+        -- records from hiding the others.
+        FOR shard IN EXECUTE format($$
+            WITH candidate AS MATERIALIZED (
+                SELECT r.scope, r.ctid AS item FROM ONLY %1$s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %2$s AND %3$s < $1 LIMIT %4$s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %5$s
+            $$, records, is_unfinished, format(ended_at, schema, 'true'), max_rows - purged + 100, shard_id)
+            USING contract.expired_before
+        LOOP
+            -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
+            -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            EXECUTE format($$
+                WITH locked AS MATERIALIZED (
+                    SELECT r.ctid AS item, %3$s AS ended_at FROM ONLY %2$s AS r
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s AND %3$s < $1) IS TRUE
+                     LIMIT %7$s FOR UPDATE OF r SKIP LOCKED
+                ), deleted AS (
+                    DELETE FROM ONLY %2$s AS r USING locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item
+                       AND l.ended_at < COALESCE($2, 'infinity')
+                    RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                ), marked AS (
+                    UPDATE ONLY %2$s AS r SET %8$s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item AND l.ended_at >= $2
+                    RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                ), purged AS (
+                    TABLE deleted UNION ALL TABLE marked
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING purged AS r
+                     WHERE h.scope = ANY (%4$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
+                $$,
+                -- 1, 2: the extension's schema, and the table or partition.
+                schema, records,
+                -- 3: an expression for the end of the record's lease.
+                format(ended_at, schema, format('h.scope = ANY (%L)', shard.scopes)),
+                -- 4, 5: the candidates' scopes, which are users' text and select the shard, and their ctids.
+                shard.scopes, shard.items,
+                -- 6: the condition that the record is an unfinished attempt of this operation.
+                is_unfinished,
+                -- 7: the number of records that still fit into the batch.
+                max_rows - purged,
+                -- 8: the assignments that turn a record into a tombstone.
+                mark_gone) INTO batch
+              -- $1: a record is purged only if its lease ended before this time.
+              -- $2: a lease that ended at this time or later leaves a tombstone. With NULL, none does.
+              USING contract.expired_before, contract.forgotten_before;
+            purged := purged + batch.purged;
+            tombstones := tombstones || batch.tombstones;
+            IF purged = max_rows THEN
+                RETURN;
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_shards(
+    records regclass,
+    start_block int8,
+    end_block int8,
+    max_rows int4,
+    INOUT unavailable int4,
+    OUT purged int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- A table without a distribution column has one shard, so any column serves.
+    shard_key CONSTANT text := COALESCE(
+        (SELECT column_to_column_name(p.logicalrelid, p.partkey)
+           FROM pg_catalog.pg_dist_partition AS p WHERE p.logicalrelid = records),
+        (SELECT a.attname FROM pg_attribute AS a WHERE a.attrelid = records AND a.attnum = 1));
+    wanted CONSTANT int8 := max_rows::int8 + unavailable;
+    listed int8 := 0;
+    operations text[];
+    without_tombstones text[];
+    sql record;
+    shard record;
+    locked record;
+    target text;
+    changed int8;
+    tombstones tid[];
+BEGIN
+    -- The lock keeps a retention from being extended until this batch commits.
+    EXECUTE format('SELECT array_agg(c.operation), array_agg(c.operation) FILTER (WHERE c.tombstone_retention IS NULL)
+                      FROM (SELECT operation, tombstone_retention FROM %s.operation_contract
+                            WHERE retention IS NOT NULL FOR SHARE SKIP LOCKED) AS c', schema)
+       INTO operations, without_tombstones;
+    EXECUTE format('SELECT * FROM %s.idempotency_shard_expressions($1, $2)', schema)
+       INTO sql USING records, COALESCE(operations, '{}');
+    IF NOT sql.has_retention THEN
+        RETURN;
+    END IF;
+    purged := 0;
+    FOR shard IN EXECUTE format($$
+        WITH due AS MATERIALIZED (
+            SELECT r.%2$I AS key, r.ctid AS item FROM %1$s AS r
+             WHERE r.ctid >= '(%3$s,0)' AND r.ctid < '(%4$s,0)' AND %5$s IS NOT NULL LIMIT %6$s)
+        SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items
+          FROM due GROUP BY get_shard_id_for_distribution_column(%1$L, key)
+        $$, records, shard_key, start_block, end_block,
+        -- Looking up late commits is slow, so ignore them until a batch has listed records that it could not purge.
+        CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
+    LOOP
+        listed := listed + cardinality(shard.items);
+        EXECUTE format($$
+            SELECT array_agg(item) AS items, array_agg(retained_from) AS times,
+                   array_agg(item) FILTER (WHERE fate = 'deleted') AS deleted,
+                   array_agg(item) FILTER (WHERE fate = 'gone') AS gone
+              FROM (SELECT r.ctid AS item, %5$s AS fate, %6$s AS retained_from FROM %1$s AS r
+                     WHERE r.%2$I = ANY (%3$L) AND r.ctid = ANY (%4$L) AND %5$s IS NOT NULL
+                     LIMIT %7$s FOR UPDATE SKIP LOCKED) AS l
+            $$, records, shard_key, shard.keys, shard.items, sql.fate, sql.retained_from, max_rows - purged)
+            INTO locked;
+        -- Each statement checks the fate again: if the shard is moved in between, a ctid identifies a different row.
+        target := format('r.%I = ANY (%L) AND %s', shard_key, shard.keys, sql.stored_fate);
+        -- A record that ended with the verdict abandoned needs no permanent tombstone. See idempotency_fate().
+        IF sql.built_in IS NULL AND locked.gone IS NOT NULL AND without_tombstones IS NOT NULL THEN
+            EXECUTE format($$
+                WITH deleted AS (
+                    DELETE FROM %2$s AS r USING %1$s.idempotency_attempt_history AS h
+                     WHERE %3$s = 'gone' AND r.ctid = ANY (%4$L) AND r.operation = ANY (%6$L) AND h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                       AND h.attempt = r.attempt AND h.event = 'abandoned' AND h.note IS NOT NULL
+                    RETURNING r.scope, r.operation, r.request_key
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING deleted AS r
+                     WHERE h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) FROM deleted
+                $$, schema, records, target, locked.gone, shard.keys, without_tombstones) INTO changed;
+            purged := purged + changed;
+        END IF;
+        IF sql.built_in IS NULL AND locked.items IS NOT NULL THEN
+            EXECUTE format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING %s AS r
+                 WHERE %s IS NOT NULL AND r.ctid = ANY (%L) AND h.scope = ANY (%L)
+                   AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, records, target, locked.items, shard.keys);
+        END IF;
+        IF locked.deleted IS NOT NULL THEN
+            EXECUTE format($$DELETE FROM %s AS r WHERE %s = 'deleted' AND r.ctid = ANY (%L)$$,
+                           records, target, locked.deleted);
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            purged := purged + changed;
+        END IF;
+        IF locked.gone IS NOT NULL THEN
+            EXECUTE format($$
+                WITH marked AS (
+                    UPDATE %1$s AS r
+                       SET %2$s,
+                           %3$I = GREATEST(r.%3$I, (%4$L::timestamptz[])[array_position(%5$L::tid[], r.ctid)])
+                     WHERE %6$s IS NOT NULL AND r.ctid = ANY (%7$L) RETURNING r.ctid AS item)
+                SELECT count(*), array_agg(item) FROM marked
+                $$, records, sql.mark_gone, sql.time_column, locked.times, locked.items, target, locked.gone)
+                INTO changed, tombstones;
+            EXECUTE format('SELECT %s.idempotency_drop_summaries($1, $2)', schema) USING records, tombstones;
+            purged := purged + changed;
+        END IF;
+        IF purged = max_rows THEN
+            RETURN;
+        END IF;
+    END LOOP;
+    -- Locked rows will be listed again, so the next batch lists that many more.
+    unavailable := CASE WHEN listed = wanted THEN listed - purged END;
+END
+$function$;
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

@@ -185,9 +185,8 @@ CREATE FUNCTION @extschema@.idempotency_rename_history(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text, which is misread in some date styles and time zones.
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
-SET TimeZone = 'UTC'
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (
@@ -240,8 +239,9 @@ BEGIN
                    WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
                                                      ELSE 'accepted_at' END THEN NULL
                    -- Retention counts from the commit of a late transaction, which may be known only by the old row's
-                   -- xmin. Citus does not expose xmin, so there the retention starts again.
-                   WHEN is_distributed THEN '$4'
+                   -- xmin. Citus does not expose xmin, so there the retention starts again. The worker reads its own
+                   -- clock, because it could misread the offset of the session's time zone in a parameter.
+                   WHEN is_distributed THEN 'clock_timestamp()'
                    ELSE format($$COALESCE(NULLIF(%2$s.idempotency_visible_at(r.xmin, r.%1$I), 'infinity'),
                                           GREATEST(r.%1$I, $4))$$, a.attname, schema)
                END) AS c (new_value)

@@ -21,19 +21,28 @@ CREATE TABLE legacy (scope, key, request, response, status, at) AS
     SELECT 'tenant ' || n, 'k', '1', '2', 200, now() - (n * 10 + 5) * interval '1 day' FROM generate_series(1, 30) AS n;
 SQL
 
-check 'requests are imported from a local table' 10 "$(run -c "SELECT import_requests('order:v1', 'TABLE legacy LIMIT 10')")"
+# A worker would read this time zone's offset +159 as 01:59.
+FAR=FAR-159
+check 'requests are imported from a local table' 10 "$(PGTZ=$FAR run -c "SELECT import_requests('order:v1', 'TABLE legacy LIMIT 10')")"
 setup -c "SELECT create_distributed_table('legacy', 'scope')"
 check 'the rest is imported in batches from a distributed table' 20 \
-    "$(run -c "CALL import_all_requests('order:v1', 'TABLE legacy', 7)" | matching -v ^NOTICE)"
+    "$(PGTZ=$FAR run -c "CALL import_all_requests('order:v1', 'TABLE legacy', 7)" | matching -v ^NOTICE)"
+check 'imported requests keep their times' 30 \
+    "$(run -c 'SELECT count(*) FROM idempotency_record WHERE completed_at IN (SELECT at FROM legacy)')"
 check 'a second import adds nothing' 0 "$(run -c "SELECT import_requests('order:v1', 'TABLE legacy')")"
 check 'an imported request is replayed' 'replayed=t response=2' \
     "$(named run -c "SELECT replayed, response FROM run_sql_once('tenant 30', 'order:v1', 'k', '1', 'SELECT 3')")"
 check 'a request without a response is an import conflict' open "$(run -c "SELECT request_key
     FROM find_request_import_conflicts('order:v1', \$\$VALUES ('shop', 'open', '1', NULL, 200, now())\$\$)")"
 
-setup -c "SELECT rename_subscriber('inbox', 'mailbox')"
+PGTZ=$FAR setup -c "SELECT rename_subscriber('inbox', 'mailbox')"
+check "a renamed subscriber's messages get the current time" 10 \
+    "$(count "accepted_message WHERE accepted_at BETWEEN now() - interval '1 hour' AND now()")"
 check 'a renamed subscriber keeps its messages and positions' 'accept_message=f new=7 old=' "$(named run \
     -c "SELECT accept_message('mailbox', '3'), find_position('mailbox', 'log') AS new, find_position('inbox', 'log') AS old")"
+
+check_match 'a statement that can lose a message causes a warning' 'accept_message\(\) can lose a message' \
+    "$(run -c 'CREATE TEMP TABLE staged (id text)' -c "DELETE FROM staged WHERE accept_message('inbox', id)" | matching WARNING)"
 
 # Monitoring. There are now 63 keys, 13 of them in the scope 'shop'.
 setup -c "SELECT define_operation(name, retention => '100 days', tombstone_retention => '100 days')
