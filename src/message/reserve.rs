@@ -39,6 +39,31 @@ pub fn reserve_batch<'a>(
     let (first, mut open) = first_deliveries(deliveries, &failed);
     let mut records: Vec<Option<Record<'a>>> = allocator::collect(deliveries.iter().map(|_| None));
     let mut is_inserted = vec![false; deliveries.len()];
+    let check_size = |n: usize| {
+        let what = format_args!("messages[{}]", n + 1);
+        let message = deliveries[n].message;
+        message.map_or(Ok(()), |m| arguments::check_size(contract, what, m))
+    };
+    let new_message = |n: usize| {
+        let message_id = deliveries[n].id();
+        let request = incoming(subscriber, message_id, deliveries[n].message, contract)
+            .stored(store.memory(), Some(contract));
+        NewMessage {
+            message_id,
+            request,
+        }
+    };
+    // Most batches have only new messages, for which a lookup before the insert would double the searches of the index.
+    // A message that is too large needs its lookup, because it fails only if it is new.
+    if let [first, _, ..] = open[..] {
+        let fitting = open.iter().copied().take_while(|&n| check_size(n).is_ok());
+        let first_id = deliveries[first].id();
+        let inserted = store.reserve_while_new(subscriber, first_id, fitting.map(new_message));
+        for (n, new) in open.drain(..inserted.len()).zip(inserted) {
+            is_inserted[n] = true;
+            records[n] = Some(accepted(new.request, store.now()));
+        }
+    }
     let mut lost = 0;
     while lost < ROUNDS && !open.is_empty() {
         let ids: Vec<Text<'a>> = open.iter().map(|&n| deliveries[n].id()).collect();
@@ -52,9 +77,7 @@ pub fn reserve_batch<'a>(
         // A read-only transaction cannot insert, so fail now instead of first waiting for another transaction.
         store.prevent_if_read_only();
         open.retain(|&n| {
-            let what = format_args!("messages[{}]", n + 1);
-            let message = deliveries[n].message;
-            failed[n] = message.and_then(|m| arguments::check_size(contract, what, m).err());
+            failed[n] = check_size(n).err();
             failed[n].is_none()
         });
         if open.is_empty() {
@@ -62,20 +85,14 @@ pub fn reserve_batch<'a>(
         }
         let mut new = allocator::with_capacity(open.len());
         for &n in &open {
-            let message_id = deliveries[n].id();
             let identity = Identity::Accepted {
                 subscriber,
-                message_id,
+                message_id: deliveries[n].id(),
             };
             if deadline.is_finite() && !store.wait_for_holder(identity, deadline)? {
                 return Err(Error::InProgress);
             }
-            let request = incoming(subscriber, message_id, deliveries[n].message, contract)
-                .stored(store.memory(), Some(contract));
-            new.push(NewMessage {
-                message_id,
-                request,
-            });
+            new.push(new_message(n));
         }
         let reserved = store.reserve_many(&NewMessages {
             subscriber,
@@ -99,6 +116,9 @@ pub fn reserve_batch<'a>(
             lost += 1;
         }
     }
+    // A lookup leaves the table open for an insert, which does not follow if the new messages are too large. DDL in the
+    // effect of `consume_batch` would fail on an open table.
+    store.close();
     Ok(Reserved {
         first,
         records,

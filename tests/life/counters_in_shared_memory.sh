@@ -79,9 +79,23 @@ for access in auto spi; do
     in_session ROLLBACK
     wait $!
 done
-close_session
 check 'both rolled-back calls and both waiting calls count as executed' 'executed=4 replayed=0 waited=4 in_progress=4' \
     "$(counters accept:v1)"
+
+# A batch begins with a new ID, so direct access finds the held ID by a conflict instead of a lookup.
+for limit in -1 1h; do
+    accept="SELECT FROM accept_messages('$limit', '{a,held,z}')"
+    in_session "BEGIN; SELECT FROM accept_message('$limit', 'held')"
+    check 'a batch that times out is rejected' 55P03 \
+        "$(sqlstate_of run -c "SET idempotency.wait_timeout = '1s'" -c "$accept")"
+    run -c "SET idempotency.wait_timeout = '$limit'" -c "$accept" &
+    wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"
+    in_session COMMIT
+    wait $!
+    waited=$((waited + 2)) in_progress=$((in_progress + 1))
+    check_wait_counters "wait_timeout $limit: each batch counts as one wait"
+done
+close_session
 
 # A client uses 1200 operation names, over 200 more than there are free counter slots.
 executed() { run -c "SELECT sum(executed_total) FROM idempotency_metrics WHERE $1"; }

@@ -4,19 +4,20 @@ use crate::identity::{Identity, RecordTable};
 use crate::pg::durability;
 use crate::pg::memory::allocator;
 use crate::record::RecordResult;
-use crate::store::heap::relation::IndexLookup;
+use crate::store::heap::relation::{IndexLookup, OpenTable};
 use crate::store::heap::{write, Direct, HeapAccess};
-use crate::store::{late_commit, NewMessages, NewRecord};
-use crate::value::{Row, Text};
+use crate::store::{late_commit, Deadline, NewMessage, NewMessages, NewRecord};
+use crate::value::{Row, Text, Value};
 use pgrx::pg_sys;
 
 impl<'a> HeapAccess<'a> {
-    /// Reads the row and the `xmin` of each message ID's record, in order.
+    /// Reads the row and the `xmin` of each message ID's record. The IDs must be sorted.
     pub fn find_many(
         &self,
         subscriber: Text<'a>,
         message_ids: &[Text<'a>],
     ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
+        self.are_free.take();
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
@@ -50,32 +51,42 @@ impl<'a> HeapAccess<'a> {
         Direct::Done(found)
     }
 
+    /// Whether the last [`HeapAccess::find_many`] found no index entry for this message ID.
+    pub fn was_free(&self, message_id: Text<'a>) -> bool {
+        let are_free = self.are_free.borrow();
+        are_free.binary_search(&message_id.bytes()).is_ok()
+    }
+
+    /// Inserts the records of messages without looking them up, and stops at the first conflict. Never waits for a key.
+    /// Returns the messages that were inserted.
+    pub fn reserve_until_conflict(
+        &self,
+        subscriber: Text<'a>,
+        messages: impl Iterator<Item = NewMessage<'a>>,
+    ) -> Direct<Vec<NewMessage<'a>>> {
+        let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
+            return Direct::Declined;
+        };
+        let insert = |message: &NewMessage<'a>| {
+            write::insert_nowait(&open, &row_of(&open, subscriber, message)).won
+        };
+        let inserted = allocator::collect(messages.take_while(insert));
+        self.release(RecordTable::Accepted, open);
+        Direct::Done(inserted)
+    }
+
     /// Inserts the records of several messages, and returns whether each was inserted.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Direct<Vec<bool>> {
         let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
-        // `are_free` and `new.messages` are both sorted by message ID, so they can be merged in one pass.
-        let mut are_free = self.are_free.take().into_iter().peekable();
         let mut results = allocator::with_capacity(new.messages.len());
         for message in new.messages {
-            let record = NewRecord {
-                identity: Identity::Accepted {
-                    subscriber: new.subscriber,
-                    message_id: message.message_id,
-                },
-                request: &message.request,
-                result: &RecordResult::PRESENT,
-                moved_account: None,
-                deadline: new.deadline,
-            };
-            let row = open.columns.of_new(&record, late_commit::now());
+            let row = row_of(&open, new.subscriber, message);
             let inserted = if new.deadline.is_finite() {
                 write::insert_nowait(&open, &row)
             } else {
-                let id = message.message_id.bytes();
-                while are_free.next_if(|free| *free < id).is_some() {}
-                write::insert(&open, &row, are_free.next_if_eq(&id).is_some())
+                write::insert(&open, &row, self.was_free(message.message_id))
             };
             results.push(inserted.won);
             // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches
@@ -87,4 +98,23 @@ impl<'a> HeapAccess<'a> {
         self.release(RecordTable::Accepted, open);
         Direct::Done(results)
     }
+}
+
+/// The columns of a message's record. They do not depend on the deadline.
+fn row_of<'a>(
+    open: &OpenTable<'_>,
+    subscriber: Text<'a>,
+    message: &NewMessage<'a>,
+) -> Vec<(i16, Value<'a>)> {
+    let record = NewRecord {
+        identity: Identity::Accepted {
+            subscriber,
+            message_id: message.message_id,
+        },
+        request: &message.request,
+        result: &RecordResult::PRESENT,
+        moved_account: None,
+        deadline: Deadline::NEVER,
+    };
+    open.columns.of_new(&record, late_commit::now())
 }
