@@ -82,3 +82,15 @@ def test_benchmark_baseline(sh, database, script, balance, first):
 
     assert (responses, errors) == (expected, expected_errors)
     assert 2 * balance - int(total) == (script in WITH_EFFECT)
+
+
+def test_credit_baseline_credits_each_message_once(sh, database):
+    """Four clients send the same 20 messages."""
+    script = (ROOT / "tests/bench/scripts/consume_statement.sql").read_text()
+    (sh.folder / "script").write_text(f"\\set key :key + 1\n{script}")
+    code = r"""PGOPTIONS='-c client_min_messages=warning' sql -f tests/bench/sql/baselines.sql
+               sql -c 'INSERT INTO by_hand.account VALUES (1, 0)'
+               "$CLIENT_BIN/pgbench" -n -c 4 -t 20 -M prepared -f "$OUT/script" \
+                   -D account=1 -D key=0 -D amount=1 >/dev/null
+               sql -c 'SELECT balance FROM by_hand.account'"""
+    assert sh.run(code).strip() == "20"

@@ -68,6 +68,24 @@ BEGIN
 END
 $$;
 
+-- The tables of consume_statement.sql and accept_statement.sql. Unlike the other baselines, these statements skip a
+-- redelivery without comparing it.
+CREATE TABLE by_hand.credit (
+    subscriber text COLLATE "C",
+    message_id uuid,
+    account_id bigint NOT NULL,
+    amount bigint NOT NULL,
+    created_at timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (subscriber, message_id)
+);
+CREATE TABLE by_hand.message (
+    subscriber text COLLATE "C",
+    message_id text COLLATE "C",
+    message jsonb,
+    created_at timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (subscriber, message_id)
+);
+
 -- The table of run_statement.sql and reserve_by_hand.sql.
 CREATE TABLE by_hand.record (
     scope text COLLATE "C",

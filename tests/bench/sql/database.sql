@@ -21,9 +21,8 @@ BEGIN
 END
 $$;
 
--- A hand-written inbox, and the effect of a batch of messages.
+-- Hand-written positions, and the effect of a batch of messages.
 CREATE SCHEMA inbox;
-CREATE TABLE inbox.message (LIKE public.accepted_message INCLUDING ALL);
 CREATE TABLE inbox.position (LIKE public.accepted_position INCLUDING ALL);
 CREATE TABLE inbox.parcel (message_id text PRIMARY KEY, grams int);
 CREATE TABLE inbox.parcel_by_hand (LIKE inbox.parcel INCLUDING ALL);

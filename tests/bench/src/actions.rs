@@ -6,7 +6,7 @@ use crate::server::SPI_CALLER;
 pub struct Action {
     pub name: &'static str,
     pub extension: Contender,
-    /// The leanest hand-written SQL that replays a retry and rejects a mismatch.
+    /// The leanest hand-written SQL that replays a retry and rejects a mismatch. For messages, it only skips a retry.
     pub baseline: Contender,
     /// Other calls of this project for the same action. They use the tables of `extension` and `edition()`.
     pub variants: &'static [Contender],
@@ -49,6 +49,22 @@ pub const DEBIT: Action = Action {
         user: SPI_CALLER,
         ..contender("extension, SPI", "debit_once")
     }],
+    as_functions: None,
+};
+
+pub const CREDIT: Action = Action {
+    name: "consume_once",
+    extension: contender(EXTENSION, "consume_once"),
+    baseline: contender("hand-written statement", "consume_statement"),
+    variants: &[],
+    as_functions: None,
+};
+
+pub const ACCEPTANCE: Action = Action {
+    name: "accept_message",
+    extension: contender(EXTENSION, "accept_message"),
+    baseline: contender("hand-written statement", "accept_statement"),
+    variants: &[],
     as_functions: None,
 };
 

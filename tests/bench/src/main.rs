@@ -44,9 +44,6 @@ struct Options {
     /// The loopback port of a PgBouncer in front of that server.
     #[arg(long)]
     pooler: Option<u16>,
-    /// The directory of a Citus coordinator's Unix socket.
-    #[arg(long)]
-    coordinator: Option<String>,
     /// The socket directory of a second server, whose `shared_buffers` is a few megabytes.
     #[arg(long)]
     small: Option<String>,
@@ -83,7 +80,6 @@ struct Options {
 pub struct Bench {
     server: Server,
     pooler: Option<u16>,
-    coordinator: Option<String>,
     small: Option<String>,
     out: PathBuf,
     seconds: u64,
@@ -154,7 +150,6 @@ fn run() -> Result<bool> {
             pgbench: options.pgbench,
         },
         pooler: options.pooler,
-        coordinator: options.coordinator,
         small: options.small,
         out: options.out,
         seconds: options.seconds,

@@ -17,7 +17,6 @@ pub struct Pgbench {
 
 pub struct Done {
     pub rate: f64,
-    pub transactions: u64,
 }
 
 impl Pgbench {
@@ -56,7 +55,6 @@ impl Pgbench {
         );
         Ok(Done {
             rate: number_after(&report, "tps = ")?,
-            transactions: number_after(&report, "transactions actually processed: ")? as u64,
         })
     }
 }

@@ -38,22 +38,14 @@ pub fn rates(
     contenders: &[Contender],
     rounds: usize,
 ) -> Result<Rounds> {
-    rates_at(contenders, rounds, |_| (server, load))
-}
-
-/// Like `rates`, for contenders that use different servers or databases.
-pub fn rates_at<'a>(
-    contenders: &[Contender],
-    rounds: usize,
-    place: impl Fn(Contender) -> (&'a Server, Load<'a>),
-) -> Result<Rounds> {
+    let warming = Load {
+        length: Length::Seconds(1),
+        ..load
+    };
     for contender in contenders {
-        let (server, mut warming) = place(*contender);
-        warming.length = Length::Seconds(1);
         warming.run(server, *contender)?;
     }
     alternate(contenders, rounds, |contender, _| {
-        let (server, load) = place(contender);
         Ok(load.run(server, contender)?.rate)
     })
 }

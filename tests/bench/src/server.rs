@@ -79,9 +79,6 @@ impl Server {
 pub const WAL_POSITION: &str = "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::bigint";
 /// One more than the highest completed transaction ID.
 pub const NEXT_TRANSACTION: &str = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint";
-/// The next multixact id, as of the latest checkpoint.
-pub const NEXT_MULTIXACT: &str =
-    "SELECT next_multixact_id::text::bigint FROM pg_control_checkpoint()";
 
 pub fn number(session: &mut Client, query: &str) -> Result<i64> {
     let row = session

@@ -1,128 +1,159 @@
-//! Measures messages per second on one connection, by batch size, in both editions and with hand-written SQL.
+//! Measures messages per second in batches, on one connection, in both editions and with hand-written SQL.
 
-use std::collections::HashMap;
 use std::error::Error;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{ensure, Result};
 use postgres::types::private::BytesMut;
 use postgres::types::{IsNull, ToSql, Type};
+use postgres::{Client, Statement};
 
+use crate::actions::{EDITION, EXTENSION};
 use crate::load::{contender, Contender};
 use crate::report::Report;
-use crate::rounds;
-use crate::{Bench, DATABASE};
+use crate::rounds::Rounds;
+use crate::{database, Bench};
 
-const UNIT: &str = "/s";
-/// The number of messages per run, enough to take at least 0.1 seconds.
-const MESSAGES: usize = 30_000;
-/// The maximum number of calls per run, which limits runs with small batches.
-const CALLS: usize = 5_000;
+const BATCH_SIZE: usize = 100;
+const BATCHES_PER_ROUND: usize = 300;
+/// Each comparison has a new database, so that its contenders' tables are equally large.
+const DATABASE: &str = "batches";
 
-const SINGLE: Contender = contender(
-    "accept_message",
-    "SELECT accept_message('bench', ($1::text[])[1], ($2::jsonb[])[1])",
-);
-const SINGLE_INSERT: Contender = contender(
-    "INSERT",
-    "INSERT INTO inbox.message (subscriber, message_id, message) \
-     VALUES ('bench', ($1::text[])[1], ($2::jsonb[])[1]) ON CONFLICT DO NOTHING",
-);
+// Each statement returns the number of new messages.
 const ACCEPT: Contender = contender(
-    "accept_messages",
+    EXTENSION,
     "SELECT count(*) FROM accept_messages('bench', $1, $2) WHERE verdict = 'accepted'",
+);
+const ACCEPT_WITH_TIMEOUT: Contender = contender(
+    EXTENSION,
+    "SELECT count(*) FROM accept_messages('bench', $1, $2, '2 s') WHERE verdict = 'accepted'",
 );
 const INSERT: Contender = contender(
     "multi-row INSERT",
-    "INSERT INTO inbox.message (subscriber, message_id, message) \
-     SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m ON CONFLICT DO NOTHING",
+    "WITH new AS (INSERT INTO by_hand.message SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m
+                      ON CONFLICT DO NOTHING RETURNING message_id)
+     SELECT count(*) FROM new",
 );
 const CONSUME: Contender = contender(
-    "consume_batch",
+    EXTENSION,
     "SELECT count(*) FROM consume_batch('bench', $1, $2, 'inbox.put(text[],jsonb[])') WHERE verdict = 'applied'",
 );
 const CONSUME_BY_HAND: Contender = contender(
     "one statement",
-    "WITH new AS (INSERT INTO inbox.message (subscriber, message_id, message) \
-     SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m ON CONFLICT DO NOTHING RETURNING message_id, message) \
-     INSERT INTO inbox.parcel_by_hand SELECT message_id, (message ->> 'grams')::int FROM new",
+    "WITH new AS (INSERT INTO by_hand.message SELECT 'bench', m.* FROM unnest($1::text[], $2::jsonb[]) AS m
+                      ON CONFLICT DO NOTHING RETURNING message_id, message),
+          put AS (INSERT INTO inbox.parcel_by_hand SELECT message_id, (message ->> 'grams')::int FROM new)
+     SELECT count(*) FROM new",
 );
 
-/// The report's group, the batch size, the baseline and the calls. The SQL edition has no `consume_batch`.
-const COMPARISONS: [(&str, usize, Contender, &[Contender]); 3] = [
-    (
-        "accepting one message",
-        1,
-        SINGLE_INSERT,
-        &[SINGLE, SINGLE.in_edition("SQL edition")],
-    ),
-    (
-        "accepting batches of 100",
-        100,
-        INSERT,
-        &[ACCEPT, ACCEPT.in_edition("SQL edition")],
-    ),
-    ("consuming batches of 100", 100, CONSUME_BY_HAND, &[CONSUME]),
+struct Comparison {
+    group: &'static str,
+    baseline: Contender,
+    calls: &'static [Contender],
+    /// The number of messages in each batch that were new in the previous batch.
+    duplicates: usize,
+}
+
+/// The SQL edition has no `consume_batch`.
+const COMPARISONS: [Comparison; 4] = [
+    Comparison {
+        group: "accept_messages, 100 new",
+        baseline: INSERT,
+        calls: &[ACCEPT, ACCEPT.in_edition(EDITION)],
+        duplicates: 0,
+    },
+    Comparison {
+        group: "accept_messages, 100 new, with wait_timeout",
+        baseline: INSERT,
+        calls: &[ACCEPT_WITH_TIMEOUT, ACCEPT_WITH_TIMEOUT.in_edition(EDITION)],
+        duplicates: 0,
+    },
+    Comparison {
+        group: "accept_messages, 50 new and 50 duplicates",
+        baseline: INSERT,
+        calls: &[ACCEPT, ACCEPT.in_edition(EDITION)],
+        duplicates: 50,
+    },
+    Comparison {
+        group: "consume_batch, 100 new",
+        baseline: CONSUME_BY_HAND,
+        calls: &[CONSUME],
+        duplicates: 0,
+    },
 ];
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
-    bench.server.settle(DATABASE)?;
-    for (group, size, baseline, calls) in COMPARISONS {
-        let rates = rates(bench, group, &[&[baseline], calls].concat(), size)?;
-        rates.tell(report, group, UNIT);
-        for call in calls {
-            rates.compare(report, group, *call, baseline);
+    for comparison in &COMPARISONS {
+        database::create(&bench.server, DATABASE, 0)?;
+        database::add_edition(&bench.server, DATABASE)?;
+        bench.server.settle(DATABASE)?;
+        let rates = rates(bench, comparison);
+        database::drop(&bench.server, DATABASE)?;
+        let rates = rates?;
+        rates.tell(report, comparison.group, "/s");
+        for call in comparison.calls {
+            rates.compare(report, comparison.group, *call, comparison.baseline);
         }
     }
     Ok(())
 }
 
-/// Measures messages per second, with one asynchronously committed transaction per call.
-fn rates(
-    bench: &Bench,
-    group: &str,
-    contenders: &[Contender],
-    size: usize,
-) -> Result<rounds::Rounds> {
-    let mut sessions = HashMap::new();
-    for contender in contenders {
-        let mut session = bench.server.session(DATABASE, contender.user)?;
-        session.batch_execute("SET synchronous_commit = off")?;
-        let statement = session.prepare(contender.script)?;
-        sessions.insert(contender.name, (session, statement));
-    }
-    let calls = (MESSAGES / size).min(CALLS);
-    let mut run = |contender: Contender, round: &str| -> Result<f64> {
-        let batches: Vec<_> = (0..calls)
-            .map(|call| batch(&format!("{group}-{round}-{call}"), size))
-            .collect();
-        let (session, statement) = sessions.get_mut(contender.name).context("no session")?;
-        let started = Instant::now();
-        for (ids, messages) in &batches {
-            session.execute(&*statement, &[ids, messages])?;
-        }
-        Ok((calls * size) as f64 / started.elapsed().as_secs_f64())
-    };
-    for contender in contenders {
-        run(*contender, "warming")?;
-    }
-    rounds::alternate(contenders, bench.rounds, |contender, round| {
-        run(contender, &round.to_string())
-    })
+struct Runner {
+    contender: Contender,
+    session: Client,
+    statement: Statement,
+    /// The time that its calls took in each round.
+    spent: Vec<Duration>,
 }
 
-fn batch(prefix: &str, size: usize) -> (Vec<String>, Vec<Json>) {
-    let id = |n| format!("{prefix}-{n}");
-    let message = |n| Json(format!("{{\"order\": {n}, \"grams\": 250}}"));
-    (
-        (0..size).map(id).collect(),
-        (0..size).map(message).collect(),
-    )
+/// Sends each batch to every contender, in random order, as one asynchronously committed transaction. The first round
+/// is not reported.
+fn rates(bench: &Bench, comparison: &Comparison) -> Result<Rounds> {
+    let mut runners = Vec::new();
+    for &contender in [&comparison.baseline].into_iter().chain(comparison.calls) {
+        let mut session = bench.server.session(DATABASE, contender.user)?;
+        session.batch_execute("SET synchronous_commit = off")?;
+        runners.push(Runner {
+            contender,
+            statement: session.prepare(contender.script)?,
+            session,
+            spent: vec![Duration::ZERO; bench.rounds + 1],
+        });
+    }
+    let messages: Vec<Json> = (0..BATCH_SIZE)
+        .map(|_| Json(r#"{"order": 1, "grams": 250}"#))
+        .collect();
+    let mut order: Vec<usize> = (0..runners.len()).collect();
+    let mut ids: Vec<String> = Vec::new();
+    for round in 0..=bench.rounds {
+        for _ in 0..BATCHES_PER_ROUND {
+            // Keeps the end of the previous batch.
+            ids.drain(..ids.len().saturating_sub(comparison.duplicates));
+            let new = BATCH_SIZE - ids.len();
+            ids.resize_with(BATCH_SIZE, || format!("{:032x}", fastrand::u128(..)));
+            fastrand::shuffle(&mut order);
+            for &next in &order {
+                let runner = &mut runners[next];
+                let started = Instant::now();
+                let row = runner
+                    .session
+                    .query_one(&runner.statement, &[&ids, &messages])?;
+                runner.spent[round] += started.elapsed();
+                let accepted: i64 = row.get(0);
+                ensure!(accepted == new as i64, "{accepted} of {new} were accepted");
+            }
+        }
+    }
+    let rate = |spent: &Duration| (BATCHES_PER_ROUND * BATCH_SIZE) as f64 / spent.as_secs_f64();
+    let rates = |runner: &Runner| runner.spent[1..].iter().map(rate).collect();
+    Ok(Rounds(
+        runners.iter().map(|it| (it.contender, rates(it))).collect(),
+    ))
 }
 
 /// A jsonb parameter, held as text.
 #[derive(Debug)]
-struct Json(String);
+struct Json(&'static str);
 
 impl ToSql for Json {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {

@@ -3,8 +3,8 @@
 use anyhow::{ensure, Result};
 
 use crate::actions::{
-    Action, ATTEMPT, BARE, CONTROL, CPU_BOUND, DEBIT, DURABLE, LARGE, REPLAYED, RESERVATION,
-    RUN_ONCE, UNPREPARED,
+    Action, ACCEPTANCE, ATTEMPT, BARE, CONTROL, CPU_BOUND, CREDIT, DEBIT, DURABLE, LARGE, REPLAYED,
+    RESERVATION, RUN_ONCE, UNPREPARED,
 };
 use crate::load::{Contender, Keys, Length, Load};
 use crate::report::{median, Reach, Report};
@@ -30,6 +30,14 @@ const LARGE_RESPONSE: &str = r#"
 
 pub fn debit(bench: &Bench, report: &mut Report) -> Result<()> {
     with_effect(bench, report, &DEBIT)
+}
+
+pub fn consume(bench: &Bench, report: &mut Report) -> Result<()> {
+    with_effect(bench, report, &CREDIT)
+}
+
+pub fn accept(bench: &Bench, report: &mut Report) -> Result<()> {
+    with_effect(bench, report, &ACCEPTANCE)
 }
 
 pub fn run_once(bench: &Bench, report: &mut Report) -> Result<()> {

@@ -3,21 +3,17 @@
 mod batches;
 mod cache;
 mod calls;
-mod cluster;
 mod growth;
 mod import;
 mod memory;
 mod method;
-mod multixacts;
 mod pooler;
 mod positions;
 mod purge;
-mod purge_late;
 mod purge_scale;
 mod silence;
 mod steady;
 mod storage;
-mod views;
 mod wal;
 
 use anyhow::Result;
@@ -49,16 +45,22 @@ pub const METHOD: &str = "method";
 pub const RETIRED: &[&str] = &[
     "async",
     "backend",
+    "cluster",
     "footprint",
     "hosted",
     "ignored",
+    "late",
+    "multixacts",
     "profile",
     "standby",
     "sync",
+    "views",
 ];
 
 pub const MEASURES: &[Measure] = &[
     measure("debit", "debit_once", calls::debit),
+    measure("consume", "consume_once", calls::consume),
+    measure("accept", "accept_message", calls::accept),
     measure("run_once", "run_once and run_sql_once", calls::run_once),
     measure("reserve", "reserve and complete", calls::reserve),
     measure(
@@ -77,15 +79,9 @@ pub const MEASURES: &[Measure] = &[
     ),
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", calls::hot),
-    measure(
-        "multixacts",
-        "multixacts, 16 clients on 8 accounts",
-        multixacts::run,
-    ),
     measure("batches", "messages by the batch", batches::run),
     measure("positions", "a long log in one transaction", positions::run),
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
-    measure("cluster", "three Citus nodes", cluster::run),
     measure("storage", "WAL and disk space per key", storage::run),
     measure("cache", "an index ten times shared_buffers", cache::run),
     measure("wal", "WAL of requests, purging and vacuum", wal::run),
@@ -95,13 +91,7 @@ pub const MEASURES: &[Measure] = &[
         "purging, alone and under eight writers",
         purge::run,
     ),
-    measure("late", "purging after late transactions", purge_late::run),
     measure("purge_scale", "blocks that a purge reads", purge_scale::run),
-    measure(
-        "views",
-        "monitoring views at three million records",
-        views::run,
-    ),
     measure(
         STEADY,
         "20 minutes of writes and purging (runs only when named)",
