@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation, RecordTable};
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{citus, locks, roles, waiting};
+use crate::pg::{citus, extension, locks, roles, waiting};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
@@ -20,6 +20,7 @@ use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
 use crate::store::{late_commit, rows, Deadline, NewRecord, Store};
 use crate::value::{ColumnType, Row, Value};
+use pgrx::pg_sys::ACL_SELECT;
 
 impl<'a> Store<'a> {
     /// Removes the last column of a lookup's row, which is `xmin`, and remembers it for the durability wait. Returns
@@ -34,7 +35,8 @@ impl<'a> Store<'a> {
         columns
     }
 
-    fn on_records(
+    /// Runs a lookup in a record table. Each row ends with its `xmin`.
+    fn read_records(
         &self,
         action: Action,
         layout: &Layout,
@@ -42,9 +44,21 @@ impl<'a> Store<'a> {
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
         let relation = self.installation.record_table(layout.table)?;
-        if !matches!(action, Action::Find(_) | Action::FindMessages) {
-            late_commit::note_write();
-        }
+        locks::without_index_locks(relation.oid, || {
+            self.as_owner_with_xmin(relation, action, arguments, result_types)
+        })
+    }
+
+    /// Runs a statement that changes a record table, and notes the write for the check of late commits.
+    fn write_records(
+        &self,
+        action: Action,
+        layout: &Layout,
+        arguments: &[Value<'a>],
+        result_types: &[ColumnType],
+    ) -> Result<Vec<Row<'a>>> {
+        let relation = self.installation.record_table(layout.table)?;
+        late_commit::note_write();
         self.as_owner(relation, action, arguments, result_types)
     }
 
@@ -56,25 +70,23 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        let run_as = match action {
-            Action::Find(_) | Action::FindMessages | Action::Position => attempts::run_as(relation),
-            _ => RunAs::Owner,
-        };
         roles::as_owner(relation.owner, || {
-            self.run(relation, action, run_as, arguments, result_types)
+            self.run(relation, action, RunAs::Owner, arguments, result_types)
         })
     }
 
-    fn on_record(
+    /// Like [`Store::as_owner`], for a statement that may select `xmin`, which the owner is not always allowed to read.
+    fn as_owner_with_xmin(
         &self,
+        relation: TableRef,
         action: Action,
-        layout: &Layout,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
-    ) -> Result<Option<Row<'a>>> {
-        Ok(self
-            .on_records(action, layout, arguments, result_types)?
-            .pop())
+    ) -> Result<Vec<Row<'a>>> {
+        let run_as = xmin_reader(relation);
+        roles::as_owner(relation.owner, || {
+            self.run(relation, action, run_as, arguments, result_types)
+        })
     }
 
     /// Runs a statement that returns a record's creation time.
@@ -84,8 +96,8 @@ impl<'a> Store<'a> {
         layout: &Layout,
         arguments: &[Value<'a>],
     ) -> Result<Option<i64>> {
-        let row = self.on_record(action, layout, arguments, &[ColumnType::Timestamp])?;
-        Ok(row.and_then(|row| match row[..] {
+        let mut rows = self.write_records(action, layout, arguments, &[ColumnType::Timestamp])?;
+        Ok(rows.pop().and_then(|row| match row[..] {
             [Value::Timestamp(created_at)] => Some(created_at),
             _ => None,
         }))
@@ -171,10 +183,10 @@ impl<'a> Store<'a> {
         let kinds = layout.read().map(|column| column.kind);
         let kinds: Vec<ColumnType> = kinds.chain([ColumnType::Bigint]).collect();
         let key = identity.key();
-        let relation = self.installation.record_table(layout.table)?;
-        let row = locks::without_index_locks(relation.oid, || {
-            self.on_record(Action::Find(layout.table), layout, key.values(), &kinds)
-        })?;
+        let action = Action::Find(layout.table);
+        let row = self
+            .read_records(action, layout, key.values(), &kinds)?
+            .pop();
         row.map(|row| rows::read(layout.table, self.without_xmin(&row)))
             .transpose()
     }
@@ -278,5 +290,16 @@ impl<'a> Store<'a> {
             let account = self.installation.account();
             account.is_ok_and(|account| roles::row_security_applies(account.oid))
         })
+    }
+}
+
+/// Returns `RunAs::OwnerWithoutXmin` if the table owner lacks the table-level SELECT privilege, which is needed to read
+/// `xmin`, and otherwise `RunAs::Owner`.
+fn xmin_reader(relation: TableRef) -> RunAs {
+    match extension::owner_of(relation.oid) {
+        Some(owner) if !roles::may_use_table(owner, relation.oid, ACL_SELECT) => {
+            RunAs::OwnerWithoutXmin
+        }
+        _ => RunAs::Owner,
     }
 }

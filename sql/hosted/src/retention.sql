@@ -85,17 +85,27 @@ BEGIN
         ) %6$s
         SELECT (SELECT count(*) FROM purged), (SELECT max(d.tid) FROM due AS d HAVING count(*) = $3),
                EXISTS (SELECT FROM terms)
-        $$, relation, CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END,
-        t.completed_at, replace(t.state, '{schema}.', ''), t.mark_gone,
+        $$,
+        -- 1: the table or partition.
+        relation,
+        -- 2: the operation of record r.
+        CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END,
+        -- 3, 4: the column from which its retention counts, and an expression for its state.
+        t.completed_at, replace(t.state, '{schema}.', ''),
+        -- 5: the assignments that turn it into a tombstone.
+        t.mark_gone,
+        -- 6: a further step, which deletes the history of purged attempts.
         CASE WHEN t.built_in IS NULL THEN $$, history AS (
             DELETE FROM idempotency_attempt_history AS h USING purged AS r
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$ END,
-        -- Whether the record ended with the verdict abandoned. See idempotency_fate().
+        -- 7: whether the record ended with the verdict abandoned. See idempotency_fate().
         CASE WHEN t.built_in IS NULL THEN $$(
             SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt AND h.event = 'abandoned')$$ ELSE 'false' END)
        INTO purged, stopped_at, has_retention
+      -- $1, $2: the range of ctids. $3: the limit. $4: the table's built-in operation, or NULL.
+      -- $5: whether retention counts from commit timestamps.
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;
 
@@ -104,19 +114,22 @@ END $function$;
 CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
 LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
-    p @extschema@.idempotency_purge_state;
+    progress @extschema@.idempotency_purge_state;
     batch pg_catalog.record;
-    until bigint;
+    end_block bigint;
+    stopped_block bigint;
     busy pg_catalog.text;
 BEGIN
     PERFORM idempotency_check_rows('max_rows', max_rows);
     purged := 0;
     -- A round that was never begun has no tables left. Storing its number could make that of the next one overflow.
-    IF $2 > (SELECT max(s.round) + 1 FROM idempotency_purge_state AS s) THEN
+    IF idempotency_purge_step.round > (SELECT max(s.round) + 1 FROM idempotency_purge_state AS s) THEN
         RETURN;
     END IF;
     next_round := COALESCE(round, idempotency_begin_round());
-    SELECT * INTO p FROM idempotency_purge_state AS s
+
+    -- Claim a table that this round has not finished, preferably one that it has already started.
+    SELECT * INTO progress FROM idempotency_purge_state AS s
      WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL
      ORDER BY s.round < next_round, s.round, s.relation::oid LIMIT 1 FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
@@ -128,41 +141,53 @@ BEGIN
         END IF;
         next_round := NULL;
         RETURN;
-    ELSIF p.round < next_round THEN
-        SELECT pg_relation_size(p.relation) / current_setting('block_size')::int8, 0, 0, 0, clock_timestamp()
-          INTO p.blocks_total, p.blocks_read, p.records_purged, p.next_item, p.started_at;
+    END IF;
+    -- This is the table's first batch in this round.
+    IF progress.round < next_round THEN
+        progress.blocks_total := pg_relation_size(progress.relation) / current_setting('block_size')::int8;
+        progress.blocks_read := 0;
+        progress.records_purged := 0;
+        progress.next_item := 0;
+        progress.started_at := clock_timestamp();
     END IF;
     -- A round begins where the previous one stopped, and wraps around.
-    IF p.next_block >= p.blocks_total THEN
-        p.next_block := 0;
+    IF progress.next_block >= progress.blocks_total THEN
+        progress.next_block := 0;
     END IF;
-    -- A step reads at most 4096 blocks, and stops at the end of the round or of the table.
-    until := p.next_block + LEAST(4096, p.blocks_total - p.blocks_read, p.blocks_total - p.next_block);
+
     -- A round first purges the table's unfinished attempts, and reads blocks once they no longer fill a batch.
-    IF p.blocks_read = 0 AND p.next_item = 0
-       AND COALESCE(pg_partition_root(p.relation), p.relation) = 'idempotency_record'::regclass THEN
-        purged := (@extschema@.idempotency_purge_unfinished(p.relation, max_rows)).purged;
+    IF progress.blocks_read = 0 AND progress.next_item = 0
+       AND COALESCE(pg_partition_root(progress.relation), progress.relation) = 'idempotency_record'::regclass THEN
+        purged := (@extschema@.idempotency_purge_unfinished(progress.relation, max_rows)).purged;
     END IF;
-    IF until > p.next_block AND purged < max_rows THEN
-        batch := idempotency_purge_range(p.relation, format('(%s,%s)', p.next_block, p.next_item)::tid,
-                                         format('(%s,0)', until)::tid, max_rows - purged::int4);
+
+    -- A step reads at most 4096 blocks, and stops at the end of the round or of the table.
+    end_block := progress.next_block
+        + LEAST(4096, progress.blocks_total - progress.blocks_read, progress.blocks_total - progress.next_block);
+    IF end_block > progress.next_block AND purged < max_rows THEN
+        batch := idempotency_purge_range(progress.relation,
+                                         format('(%s,%s)', progress.next_block, progress.next_item)::tid,
+                                         format('(%s,0)', end_block)::tid, max_rows - purged::int4);
         IF batch.has_retention THEN
             purged := purged + batch.purged;
-            -- A tid has the text form of a point, whose coordinates are then the block and the item.
-            until := COALESCE((batch.stopped_at::text::point)[0], until);
-            p.blocks_read := p.blocks_read + until - p.next_block;
-            p.next_block := until;
-            p.next_item := COALESCE((batch.stopped_at::text::point)[1] + 1, 0);
+            -- A full batch stops at a record, and the next one starts after it. A tid has the text form of a point,
+            -- whose coordinates are then the block and the item.
+            stopped_block := COALESCE((batch.stopped_at::text::point)[0], end_block);
+            progress.blocks_read := progress.blocks_read + stopped_block - progress.next_block;
+            progress.next_block := stopped_block;
+            progress.next_item := COALESCE((batch.stopped_at::text::point)[1] + 1, 0);
         ELSE
             -- No unlocked contract gives this table a retention, so end its round.
-            p.blocks_total := p.blocks_read;
+            progress.blocks_total := progress.blocks_read;
         END IF;
     END IF;
+
     UPDATE idempotency_purge_state AS s
-       SET round = next_round, next_block = p.next_block, next_item = p.next_item, blocks_total = p.blocks_total,
-           blocks_read = p.blocks_read, records_purged = p.records_purged + purged, started_at = p.started_at,
-           finished_at = CASE WHEN p.blocks_read >= p.blocks_total THEN clock_timestamp() END
-     WHERE s.relation = p.relation;
+       SET round = next_round, next_block = progress.next_block, next_item = progress.next_item,
+           blocks_total = progress.blocks_total, blocks_read = progress.blocks_read,
+           records_purged = progress.records_purged + purged, started_at = progress.started_at,
+           finished_at = CASE WHEN progress.blocks_read >= progress.blocks_total THEN clock_timestamp() END
+     WHERE s.relation = progress.relation;
 END $$;
 
 CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8

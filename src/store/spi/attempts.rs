@@ -5,15 +5,15 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
 use crate::pg::memory::allocator;
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{arrays, extension, locks, roles, transaction};
+use crate::pg::{arrays, locks, roles, transaction};
 use crate::record::{self, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
-use crate::store::plans::{self, RunAs};
+use crate::store::plans;
+use crate::store::spi::xmin_reader;
 use crate::store::statements::{Action, OnAttempts};
 use crate::store::{access_path, late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
-use pgrx::pg_sys::ACL_SELECT;
 use std::collections::HashSet;
 
 /// A method that runs a statement: `Store::on_attempts`, which uses the snapshot of the transaction's isolation level,
@@ -34,16 +34,7 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        let run_as = run_as(relation);
-        roles::as_owner(relation.owner, || {
-            self.run(
-                relation,
-                Action::Attempt(action),
-                run_as,
-                arguments,
-                result_types,
-            )
-        })
+        self.as_owner_with_xmin(relation, Action::Attempt(action), arguments, result_types)
     }
 
     /// Runs a query as the table's owner, with the latest snapshot at any isolation level.
@@ -56,7 +47,8 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let installation = self.installation();
         let action = Action::Attempt(action);
-        let plan = |connection: &_| plans::of(connection, installation, action, run_as(relation));
+        let plan =
+            |connection: &_| plans::of(connection, installation, action, xmin_reader(relation));
         let run = StatementRun {
             arguments,
             result_types,
@@ -279,17 +271,6 @@ impl<'a> Store<'a> {
             Self::run_until(deadline, make, || Error::InProgress)?;
         }
         Err(Error::Serialization)
-    }
-}
-
-/// Returns `RunAs::OwnerWithoutXmin` if the table owner lacks the table-level SELECT privilege, which is needed to read
-/// `xmin`, and otherwise `RunAs::Owner`.
-pub(super) fn run_as(relation: TableRef) -> RunAs {
-    match extension::owner_of(relation.oid) {
-        Some(owner) if !roles::may_use_table(owner, relation.oid, ACL_SELECT) => {
-            RunAs::OwnerWithoutXmin
-        }
-        _ => RunAs::Owner,
     }
 }
 

@@ -2,8 +2,8 @@
 
 use crate::error::{Error, Result};
 use crate::identity::{Operation, RecordTable};
+use crate::pg::arrays;
 use crate::pg::memory::allocator;
-use crate::pg::{arrays, locks};
 use crate::record::{self, Record};
 use crate::store::statements::Action;
 use crate::store::{layout, rows, NewMessages, Store};
@@ -17,7 +17,6 @@ impl<'a> Store<'a> {
         message_ids: &[Text<'a>],
     ) -> Result<Vec<Option<Record<'a>>>> {
         let layout = layout::of(RecordTable::Accepted);
-        let relation = self.installation.record_table(layout.table)?;
         let arguments = [
             Value::Text(subscriber),
             Value::Texts(arrays::texts(self.memory, message_ids)),
@@ -25,9 +24,7 @@ impl<'a> Store<'a> {
         let mut kinds = vec![ColumnType::Text];
         kinds.extend(layout.read().map(|column| column.kind));
         kinds.push(ColumnType::Bigint);
-        let rows = locks::without_index_locks(relation.oid, || {
-            self.on_records(Action::FindMessages, layout, &arguments, &kinds)
-        })?;
+        let rows = self.read_records(Action::FindMessages, layout, &arguments, &kinds)?;
         let mut found = HashMap::new();
         allocator::reserve(|| found.try_reserve(rows.len()));
         for row in &rows {
@@ -60,7 +57,7 @@ impl<'a> Store<'a> {
         ];
         arguments.extend((0..layout.request.len()).map(list));
         let insert = || {
-            self.on_records(
+            self.write_records(
                 Action::ReserveMessages,
                 layout,
                 &arguments,
@@ -87,7 +84,7 @@ impl<'a> Store<'a> {
             Value::Text(subscriber),
             Value::Texts(arrays::texts(self.memory, message_ids)),
         ];
-        let gone = self.on_records(
+        let gone = self.write_records(
             Action::WithdrawMessages,
             layout,
             &arguments,

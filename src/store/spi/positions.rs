@@ -19,7 +19,7 @@ impl<'a> Store<'a> {
         access_path::set_last(false);
         let relation = self.installation.positions()?;
         let rows = locks::without_index_locks(relation.oid, || {
-            self.as_owner(
+            self.as_owner_with_xmin(
                 relation,
                 Action::Position,
                 &key(stream),

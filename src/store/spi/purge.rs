@@ -2,6 +2,7 @@
 //! transactions. A round skips the block ranges whose summary shows that no record is due for purging
 //! (`sql/maintenance/purge_summary.sql`).
 
+mod columns;
 mod progress;
 
 use crate::error::{Error, Result};
@@ -12,7 +13,8 @@ use crate::store::statements::late::LateColumns;
 use crate::store::statements::purge::{self, Features, Purged, CLAIMED};
 use crate::store::statements::{quoted, Action, OnPurge, Statement};
 use crate::store::Store;
-use crate::value::{ColumnType, Row, Text, Value};
+use crate::value::{ColumnType, Value};
+use columns::{required, Columns};
 use core::ffi::CStr;
 use pgrx::pg_sys::Oid;
 use progress::{Batch, Progress};
@@ -63,15 +65,16 @@ impl Claimed {
 impl<'a> Store<'a> {
     /// Begins a pass over the tables, merges the late transactions, and returns the `round` to pass to [`Self::purge`].
     pub fn begin_purge(&self) -> Result<i64> {
-        self.run_purge_step(|| Ok(self.numbers::<1>(OnPurge::BeginRound, &[])?[0]))
+        self.as_purger(|| self.number(OnPurge::BeginRound, &[]))
     }
 
     /// Purges one batch from one table. Returns the number of records purged, or `None` if no table is left to claim.
     pub fn purge(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
-        self.run_purge_step(|| self.purge_as_owner(max_rows, round))
+        self.as_purger(|| self.purge_next_table(max_rows, round))
     }
 
-    fn run_purge_step<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+    /// Runs `step` as the table owner, with [`SETTINGS`].
+    fn as_purger<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
         transaction::prevent_if_read_only(c"DELETE");
         let contracts = self.installation.contracts()?;
         locks::while_unchanged(contracts.oid, || {
@@ -95,12 +98,12 @@ impl<'a> Store<'a> {
 
     /// Purges one batch of one table, and saves the progress. Returns the number of purged records, or `None` if every
     /// table has finished this round or is claimed by another purge.
-    fn purge_as_owner(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
+    fn purge_next_table(&self, max_rows: i32, round: i64) -> Result<Option<i64>> {
         let Some(mut claimed) = self.claim(round)? else {
-            let busy =
-                self.on_progress(OnPurge::Busy, &[Value::Bigint(round)], &[ColumnType::Text])?;
-            if let [Value::Text(tables)] = busy[..] {
-                errors::notice(&format!("another purge is running on {}", string(tables)));
+            let round = [Value::Bigint(round)];
+            let busy = self.run_purge_statement(OnPurge::Busy, &round, &[ColumnType::Text])?;
+            if let Some(tables) = required(busy)?.optional_text()? {
+                errors::notice(&format!("another purge is running on {tables}"));
             }
             return Ok(None);
         };
@@ -116,7 +119,7 @@ impl<'a> Store<'a> {
             Value::Bigint(claimed.progress.records_purged),
             Value::Timestamp(started_at),
         ];
-        self.on_progress(OnPurge::Advance, &progress, &[])?;
+        self.run_purge_statement(OnPurge::Advance, &progress, &[])?;
         Ok(Some(purged))
     }
 
@@ -125,11 +128,11 @@ impl<'a> Store<'a> {
         let (id, is_updated) = (claimed.id(), claimed.is_updated);
         let is_sharded = is_updated
             && setting::is_defined(c"citus.version")
-            && self.numbers(OnPurge::IsSharded, &[id])? == [1];
+            && self.number(OnPurge::IsSharded, &[id])? == 1;
         if is_updated && claimed.started_at.is_none() {
-            self.on_progress(OnPurge::ExpireSummaries, &[id], &[])?;
+            self.run_purge_statement(OnPurge::ExpireSummaries, &[id], &[])?;
             if is_sharded {
-                [claimed.progress.blocks_total] = self.numbers(OnPurge::BeginShardRound, &[id])?;
+                claimed.progress.blocks_total = self.number(OnPurge::BeginShardRound, &[id])?;
             }
         }
         if claimed.progress.blocks_total == 0 && !is_sharded {
@@ -156,7 +159,11 @@ impl<'a> Store<'a> {
         let [mut start, mut end] = claimed.progress.remaining();
         if summaries {
             let blocks = [id, Value::Bigint(start), Value::Bigint(end)];
-            [start, end] = self.numbers(OnPurge::SkipBlocks, &blocks)?;
+            let types = [ColumnType::Bigint; 2];
+            let mut row =
+                required(self.run_purge_statement(OnPurge::SkipBlocks, &blocks, &types)?)?;
+            start = row.bigint()?;
+            end = row.bigint()?;
             claimed.progress.skip_to(start);
         }
         if start >= end {
@@ -174,7 +181,7 @@ impl<'a> Store<'a> {
         claimed.progress.advance(&batch);
         if summaries && batch.next_block / RANGE_BLOCKS > start / RANGE_BLOCKS {
             let blocks = [id, Value::Bigint(start), Value::Bigint(batch.next_block)];
-            self.on_progress(OnPurge::SummarizeBlocks, &blocks, &[])?;
+            self.run_purge_statement(OnPurge::SummarizeBlocks, &blocks, &[])?;
         }
         Ok(batch.purged)
     }
@@ -189,13 +196,13 @@ impl<'a> Store<'a> {
             return Ok(0);
         }
         let arguments = [claimed.id(), Value::Int(max_rows)];
-        Ok(self.numbers::<1>(OnPurge::PurgeUnfinished, &arguments)?[0])
+        self.number(OnPurge::PurgeUnfinished, &arguments)
     }
 
     fn warn_if_not_empty(&self, claimed: &Claimed) -> Result<()> {
         let rows = purge::rows(&claimed.table);
         let found = self.on_claimed(claimed, &rows, &[], &[ColumnType::Int])?;
-        if !found.is_empty() {
+        if found.is_some() {
             let Purged { schema, name, .. } = &claimed.table;
             errors::warning(&format!(
                 "{schema}.{name} was not purged: its rows are not stored on this server"
@@ -206,45 +213,38 @@ impl<'a> Store<'a> {
 
     /// Locks the progress row of a table that this round has not finished, and returns it with the table's description.
     fn claim(&self, round: i64) -> Result<Option<Claimed>> {
-        let row = self.on_progress(OnPurge::Claim, &[Value::Bigint(round)], &CLAIMED)?;
-        let [Value::Bigint(relation), Value::Bigint(state_table), ref parts @ .., Value::Bigint(next_block), Value::Int(next_item), Value::Bigint(blocks_total), Value::Bigint(blocks_passed), Value::Bigint(records_purged), started_at] =
-            row[..]
-        else {
+        let round = [Value::Bigint(round)];
+        let Some(mut row) = self.run_purge_statement(OnPurge::Claim, &round, &CLAIMED)? else {
             return Ok(None);
         };
-        let text = |part: &Value<'a>| match part {
-            Value::Text(text) => Some(string(*text)),
-            _ => None,
-        };
-        let [schema, name, built_in, is_of_operation, state, completed_at, mark_gone] = parts
-        else {
-            return Err(Error::InvalidRecord);
-        };
-        let needed = |part| text(part).ok_or(Error::InvalidRecord);
         let oid = |number| Oid::from(u32::try_from(number).unwrap_or_default());
+        let relation = oid(row.bigint()?);
+        let state_table = oid(row.bigint()?);
+        // The fields are read in the order of the statement's columns.
+        let table = Purged {
+            schema: row.text()?,
+            name: row.text()?,
+            built_in: row.optional_text()?,
+            is_of_operation: row.text()?,
+            state: row
+                .text()?
+                .replace("{schema}", &quoted(&self.installation.schema)),
+            completed_at: row.text()?,
+            mark_gone: row.text()?,
+        };
+        let progress = Progress {
+            next_block: row.bigint()?,
+            next_item: row.int()?,
+            blocks_total: row.bigint()?,
+            blocks_passed: row.bigint()?,
+            records_purged: row.bigint()?,
+        };
         Ok(Some(Claimed {
-            relation: oid(relation),
-            is_updated: extension::has_column(oid(state_table), c"blocks_skipped"),
-            table: Purged {
-                schema: needed(schema)?,
-                name: needed(name)?,
-                built_in: text(built_in),
-                is_of_operation: needed(is_of_operation)?,
-                state: needed(state)?.replace("{schema}", &quoted(&self.installation.schema)),
-                completed_at: needed(completed_at)?,
-                mark_gone: needed(mark_gone)?,
-            },
-            progress: Progress {
-                next_block,
-                next_item,
-                blocks_total,
-                blocks_passed,
-                records_purged,
-            },
-            started_at: match started_at {
-                Value::Timestamp(time) => Some(time),
-                _ => None,
-            },
+            relation,
+            table,
+            progress,
+            started_at: row.optional_timestamp()?,
+            is_updated: extension::has_column(state_table, c"blocks_skipped"),
         }))
     }
 
@@ -273,17 +273,17 @@ impl<'a> Store<'a> {
             summaries,
         };
         let step = purge::step(&claimed.table, &self.installation.schema, features);
-        let row = self.on_claimed(claimed, &step, &arguments, &[ColumnType::Bigint; 4])?;
-        let [Value::Bigint(purged), block, item, Value::Bigint(retentions)] = row[..] else {
-            return Err(Error::InvalidRecord);
-        };
+        let types = [ColumnType::Bigint; 4];
+        let mut row = required(self.on_claimed(claimed, &step, &arguments, &types)?)?;
+        let purged = row.bigint()?;
+        let last_block = row.optional_bigint()?;
+        let last_item = row.optional_bigint()?;
+        let retentions = row.bigint()?;
         // If the batch is full, the next one starts after the last record examined, even if that record was skipped
         // because another transaction had locked it. This guarantees that the round ends.
-        let (next_block, next_item) = match (block, item) {
-            (Value::Bigint(block), Value::Bigint(item)) => {
-                (block, i32::try_from(item + 1).unwrap_or(i32::MAX))
-            }
-            _ => (end, 0),
+        let (next_block, next_item) = match last_block.zip(last_item) {
+            Some((block, item)) => (block, i32::try_from(item + 1).unwrap_or(i32::MAX)),
+            None => (end, 0),
         };
         Ok((retentions > 0).then_some(Batch {
             purged,
@@ -302,12 +302,16 @@ impl<'a> Store<'a> {
             Value::Int(max_rows),
             Value::Int(claimed.progress.next_item),
         ];
-        let columns = [ColumnType::Bigint, ColumnType::Int];
-        let row = self.on_progress(OnPurge::PurgeShards, &arguments, &columns)?;
-        let (purged, next_block, next_item) = match row[..] {
-            [Value::Bigint(purged), Value::Int(unavailable)] => (purged, start, unavailable),
-            [Value::Bigint(purged), _] => (purged, end, 0),
-            _ => return Ok(None),
+        let types = [ColumnType::Bigint, ColumnType::Int];
+        let mut row =
+            required(self.run_purge_statement(OnPurge::PurgeShards, &arguments, &types)?)?;
+        let Some(purged) = row.optional_bigint()? else {
+            return Ok(None);
+        };
+        // The number of records that could not be purged is NULL once these blocks are finished.
+        let (next_block, next_item) = match row.optional_int()? {
+            Some(unavailable) => (start, unavailable),
+            None => (end, 0),
         };
         Ok(Some(Batch {
             purged,
@@ -316,43 +320,31 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Runs a statement that returns one row of `N` bigints.
-    fn numbers<const N: usize>(
-        &self,
-        action: OnPurge,
-        arguments: &[Value<'a>],
-    ) -> Result<[i64; N]> {
-        let row = self.on_progress(action, arguments, &[ColumnType::Bigint; N])?;
-        let numbers = row.iter().filter_map(|value| match value {
-            Value::Bigint(number) => Some(*number),
-            _ => None,
-        });
-        numbers
-            .collect::<Vec<_>>()
-            .try_into()
-            .or(Err(Error::InvalidRecord))
+    /// Runs a statement that returns one `bigint`.
+    fn number(&self, action: OnPurge, arguments: &[Value<'a>]) -> Result<i64> {
+        required(self.run_purge_statement(action, arguments, &[ColumnType::Bigint])?)?.bigint()
     }
 
-    fn on_progress(
+    /// Runs one of the purge's fixed statements, and returns its first row.
+    fn run_purge_statement(
         &self,
         action: OnPurge,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
-    ) -> Result<Row<'a>> {
+    ) -> Result<Option<Columns<'a>>> {
         let (table, action) = (self.installation.contracts()?, Action::Purge(action));
         let rows = self.run(table, action, RunAs::Owner, arguments, result_types)?;
-        Ok(rows.into_iter().next().unwrap_or_default())
+        Ok(Columns::of_first(rows))
     }
 
-    /// Runs a statement on the table that is being purged. Returns the first result row, or an empty `Row` if there is
-    /// none.
+    /// Runs a statement on the table that is being purged, and returns its first row.
     fn on_claimed(
         &self,
         claimed: &Claimed,
         statement: &Statement,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
-    ) -> Result<Row<'a>> {
+    ) -> Result<Option<Columns<'a>>> {
         let run = StatementRun {
             arguments,
             result_types,
@@ -366,10 +358,6 @@ impl<'a> Store<'a> {
         };
         let plan = |connection: &_| plans::of_statement(connection, &self.installation, statement);
         let rows = spi::execute(self.memory, plan, &run)?;
-        Ok(rows.into_iter().next().unwrap_or_default())
+        Ok(Columns::of_first(rows))
     }
-}
-
-fn string(text: Text<'_>) -> String {
-    String::from_utf8_lossy(text.bytes()).into_owned()
 }
