@@ -222,7 +222,7 @@ def test_timeout_that_cancels_the_handler(case, kind):
         await asyncio.Event().wait()
 
     async def test():
-        assert await Connection(serve(case, kind, view, "timeout")).response() == (429, b"")
+        assert await Connection(serve(case, kind, view, middleware="timeout")).response() == (429, b"")
         await until(lambda: case.find() == "unknown")
 
     run(test)
@@ -230,20 +230,27 @@ def test_timeout_that_cancels_the_handler(case, kind):
 
 @pytest.mark.parametrize("kind", ["fastapi", "django"])
 def test_timeout_during_the_claim_frees_the_key(case, kind, database):
+    """A middleware times out while the claim waits for a table lock. The claim then succeeds, and must be undone."""
+
     async def view(_):
         case.runs.append(1)
 
-    async def test():
+    def claim_is_blocked():
         waiting = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
+        return database.execute(waiting).rowcount > 0
+
+    async def test():
         with database.transaction():
             database.execute("LOCK idempotency.idempotency_record")
-            first = Connection(serve(case, kind, view, "timeout"))
-            await until(lambda: database.execute(waiting).rowcount)
+            client = Connection(serve(case, kind, view, middleware="timeout"))
+            await until(claim_is_blocked)
             timed_out.set()
-            await until(lambda: first.sent)
-        await first.task
+            await until(lambda: client.sent)  # The middleware's response to the timeout.
+        await client.task
+        # The adapter releases the attempt in the background, with a note in its history.
         await until(case.notes)
-        assert (case.notes(), case.runs) == (["the handler did not start"], [])
+        assert case.notes() == ["the handler did not start"]
+        assert case.runs == []
 
     run(test)
 

@@ -20,6 +20,7 @@ from rest_framework.test import APIRequestFactory, force_authenticate
 
 EXAMPLES = Path(__file__).parents[3] / "examples/http"
 ADA = SimpleNamespace(pk="ada", is_authenticated=True)
+GUEST = SimpleNamespace(pk=None, is_authenticated=False)
 
 
 @pytest.fixture
@@ -66,22 +67,41 @@ def example():
 
 
 def post(view, user, headers):
+    """Returns the response's status, and whether the view was "executed" or the response was "replayed"."""
     request = APIRequestFactory().post("/", {"item": "viewset"}, format="json", headers=headers)
     force_authenticate(request, user)
     response = view(request)
-    return response.status_code, "Idempotent-Replayed" in response
+    return response.status_code, "replayed" if "Idempotent-Replayed" in response else "executed"
 
 
 def test_viewset(database, example):
-    view, key = example["OrderViewSet"].as_view({"post": "create"}), new_key()
-    assert [post(view, ADA, key) for _ in range(2)] == [(201, False), (201, True)]
+    view = example["OrderViewSet"].as_view({"post": "create"})
+    key = new_key()
+    assert post(view, ADA, key) == (201, "executed")
+    assert post(view, ADA, key) == (201, "replayed")
     assert database.execute("SELECT FROM orders WHERE item = 'viewset'").rowcount == 1
 
 
-def test_anonymous_caller(database, example):
-    protected = idempotent(scope=example["user_or_guest"], unused_transaction="ignore")
-    view, key = api_view(["POST"])(protected(lambda request: HttpResponse())), new_key()
-    guest = SimpleNamespace(pk=None, is_authenticated=False)
-    assert [post(view, ADA, key) for _ in range(2)] == [(200, False), (200, True)]
-    assert [post(view, guest, key) for _ in range(2)] == [(200, False)] * 2
-    assert post(view, guest, key | {"Authorization": "Bearer expired"})[0] in (401, 403)
+@pytest.fixture
+def open_view(example):
+    """A view that also serves guests, with the example's scope."""
+
+    @api_view(["POST"])
+    @idempotent(scope=example["user_or_guest"], unused_transaction="ignore")
+    def view(request):
+        return HttpResponse()
+
+    return view
+
+
+def test_only_a_users_key_is_protected(open_view):
+    key = new_key()
+    assert post(open_view, ADA, key) == (200, "executed")
+    assert post(open_view, ADA, key) == (200, "replayed")
+    assert post(open_view, GUEST, key) == (200, "executed")
+    assert post(open_view, GUEST, key) == (200, "executed")
+
+
+def test_caller_with_expired_credentials_is_not_served_as_a_guest(open_view):
+    status, _ = post(open_view, GUEST, new_key() | {"Authorization": "Bearer expired"})
+    assert status in (401, 403)

@@ -11,7 +11,8 @@ import { newPool, select } from './support/database.js';
 const pool = newPool();
 const id = randomUUID();
 const done = () => 1;
-const isFirst = (schema) => consume(pool, 's', 'm', null, done, { schema });
+/** Delivers the same message each time, which records it. Returns whether it was new. */
+const deliver = (schema) => consume(pool, 's', 'm', null, done, { schema });
 
 test('reset deletes every kind of key, and keeps contracts and accounts', async () => {
   await setRetention(pool, 'work:v1', '7 days');
@@ -19,7 +20,7 @@ test('reset deletes every kind of key, and keeps contracts and accounts', async 
   for (const round of [1, 2]) {
     await once(pool, 's', 'work:v1', 'k', { round }, done);
     await assert.rejects(attempt(pool, 's', 'book:v1', 'k', { round }, assert.fail), assert.AssertionError);
-    assert.equal(await isFirst(), true);
+    assert.equal(await deliver(), true);
     await pool.query("SELECT idempotency.debit_once(1, 'k', 10), idempotency.consume_once('s', $1, 1, 1)", [id]);
     assert.equal(await select("SELECT idempotency.accept_position('s', 'p', 1)"), true);
     await reset(pool);
@@ -32,23 +33,26 @@ test('reset deletes every kind of key, and keeps contracts and accounts', async 
 
 test('reset installs a missing schema, and leaves the others alone', async () => {
   const schema = 'Test "$1"';
-  await isFirst();
+  await deliver();
   for (const database of [fromDrizzle(drizzle(pool)), pool]) {
     await reset(database, { schema });
-    assert.deepEqual([await isFirst(schema), await isFirst()], [true, false]);
+    assert.equal(await deliver(schema), true, 'the named schema is empty');
+    assert.equal(await deliver(), false, 'the default schema keeps its record');
   }
 });
 
 test('reset joins an open transaction', async () => {
-  await isFirst();
+  await deliver();
   const client = await pool.connect();
   try {
     await client.query('BEGIN');
     await reset(client);
-    assert.equal(await consume(client, 's', 'm', { other: 1 }, done), true);
+    // The record had no body, so a delivery with one would be rejected if the record still existed.
+    const isNew = await consume(client, 's', 'm', { other: 1 }, done);
+    assert.equal(isNew, true, 'the transaction sees no record');
     await client.query('ROLLBACK');
   } finally {
     client.release();
   }
-  assert.equal(await isFirst(), false);
+  assert.equal(await deliver(), false, 'the rollback has restored the record');
 });

@@ -8,6 +8,8 @@ import { count, insert } from '../support/database.js';
 import { startProxy } from './proxy.js';
 
 const COMPLETE = 'complete_request COMMIT';
+/** Omits the first two round trips, which reserve the key and write a row. */
+const afterTheWrite = (trips) => trips.slice(2);
 
 await pool.query(`
   SELECT idempotency.configure_operation('small:v1', '{"max_response_bytes": 1024}');
@@ -30,12 +32,15 @@ async function writing(rest, options, poolOptions) {
 }
 
 test('a response that the server does not store is not committed', async () => {
-  const large = ({ respond }) => respond(201, { text: 'x'.repeat(5000) });
-  const { proxy, calls, send, rows } = await writing(large, { operation: 'small:v1' });
-  for (const handler of [1, 2]) {
+  const respondTooLarge = ({ respond }) => respond(201, { text: 'x'.repeat(5000) });
+  const { proxy, calls, send, rows } = await writing(respondTooLarge, { operation: 'small:v1' });
+  // The first request frees the key, so its retry runs the handler again.
+  for (const requestsSoFar of [1, 2]) {
     assert.equal((await send({ key: 'k' })).status, 500);
-    assert.deepEqual((await proxy.take()).slice(2), [COMPLETE, 'ROLLBACK']);
-    assert.deepEqual([await rows(), calls, proxy.pool.idleCount], [[], { handler, afterCommit: 0 }, 1]);
+    assert.deepEqual(afterTheWrite(await proxy.take()), [COMPLETE, 'ROLLBACK']);
+    assert.deepEqual(await rows(), []);
+    assert.deepEqual(calls, { handler: requestsSoFar, afterCommit: 0 });
+    assert.equal(proxy.pool.idleCount, 1, 'the connection is reused');
   }
 });
 
@@ -46,11 +51,13 @@ for (const code of ['23505', '25P02']) {
       await db.query('INSERT INTO checked VALUES ($1)', [code]);
       respond(422);
     });
-    for (const handler of [1, 2]) {
+    for (const requestsSoFar of [1, 2]) {
       const { status, body } = await send({ key: 'k' });
-      assert.deepEqual([status >= 400, body], [true, `{"error":"${code}"}`]);
+      assert.ok(status >= 400);
+      assert.equal(body, `{"error":"${code}"}`);
       assert.equal((await proxy.take()).at(-1), COMPLETE);
-      assert.deepEqual([await rows(), calls], [[], { handler, afterCommit: 0 }]);
+      assert.deepEqual(await rows(), []);
+      assert.deepEqual(calls, { handler: requestsSoFar, afterCommit: 0 });
     }
   });
 }
@@ -102,7 +109,7 @@ test('once and consume commit nothing if the last round trip fails', async () =>
   const work = (item, result) =>
     once(proxy.pool, scope, 'small:v1', 'k', {}, (tx) => tx.query(insert(scope, item)).then(() => result));
   await assert.rejects(work('a', new Result(1, { httpStatus: 99 })), { name: 'InvalidArgumentError' });
-  assert.deepEqual((await proxy.take()).slice(2), [COMPLETE, 'ROLLBACK']);
+  assert.deepEqual(afterTheWrite(await proxy.take()), [COMPLETE, 'ROLLBACK']);
   await assert.rejects(work('commit fails', 1), { code: '23505' });
   const deliver = (text) => consume(proxy.pool, scope, 'm', null, (tx) => tx.query(text).catch(() => {}));
   await assert.rejects(deliver(insert(scope, 'commit fails')), { code: '23505' });

@@ -24,6 +24,7 @@ from .round_trips import RequestConnection
 from .session_binding import Binding
 from .session_events import listen
 from .session_objects import commit_without_expiring, has_unflushed
+from .session_stage import Stage
 from .stalls import check_gevent
 
 _handling: ContextVar[object] = ContextVar("pg_idempotency_handling", default=None)
@@ -50,17 +51,16 @@ class SessionReservation(Reservation):
         self.block = current if joins_block and current and current.origin is SessionTransactionOrigin.BEGIN else None
         self.owns_transaction = False
         """Whether this object sends COMMIT. Otherwise, the application commits an enclosing transaction."""
-        self.is_stored = False
-        """The response has been written to the key's record, but may not have committed yet."""
+        self._stage = Stage.CONNECTING
         self.committing_thread: Thread | None = None
         """The thread of the application's latest commit that only released a savepoint."""
-        self._has_only_reserved = False
-        """The handler has not run, and `close` is going to end the connection's whole transaction."""
         self._binding: Binding | None = None
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
-        self._committed, self._token = Work(), object()
-        """The guard's counts at the session's latest commit, and this object's value of `_handling`."""
+        self._committed = Work()
+        """The guard's counts at the session's latest commit."""
+        self._token = object()
+        """This object's value of `_handling`."""
         self.held: Response | None = None
         """The response that waits for `conclude`."""
         self._unsaved: SessionTransaction | None = None
@@ -91,16 +91,16 @@ class SessionReservation(Reservation):
                 "keep_committed_writes needs a session that is bound to an engine, "
                 "because the application closes a connection before the response to an exception is known"
             )
-        has_engine = isinstance(self.bind, Engine)
-        self.database = RequestConnection(self.connection, self.guard, is_private=has_engine and self.owns_transaction)
+        is_private = isinstance(self.bind, Engine) and self.owns_transaction
+        self.database = RequestConnection(self.connection, self.guard, is_private=is_private)
         self.cleanup.callback(self.database.detach)
-        self._has_only_reserved = self.owns_transaction or (has_engine and bool(self.block))
+        self._stage = Stage.RESERVING
         self.guard.driver_connection = self.connection.connection.driver_connection
         if replay := self.reserve(request, accept_encoding):
             if self.route.durable_replays:
                 self._await_durability()
             return replay
-        self._has_only_reserved = False
+        self._stage = Stage.HANDLING
         self.guard.emulates_commits = self.owns_transaction
         self.guard.yield_to_application = self._yield_to_application
         self.guard.attach(self.connection)
@@ -124,7 +124,8 @@ class SessionReservation(Reservation):
         if not self.is_open:
             return
         status = status or (500 if isinstance(error, SQLAlchemyError) else None)
-        is_error, self.raised = bool(status and not is_success(status)), True
+        is_error = bool(status and not is_success(status))
+        self.raised = True
         if self.block and is_error:
             self.close()
         elif is_error and isinstance(self.bind, Connection) and not self.route.keep_committed_writes:
@@ -171,11 +172,11 @@ class SessionReservation(Reservation):
         if not response:
             return
         try:
-            if self.is_open and not self.is_stored:
+            if self.is_open and self._stage is not Stage.STORED:
                 self.guard.check()
                 self._check_unsaved(response, cleanup_is_over)
                 self._commit(response, commits_session=False)
-            if self.is_open and self.is_stored and not self.matches_response:
+            if self.is_open and self._stage is Stage.STORED and not self.matches_response:
                 self._confirm_outer_commit(response)
         finally:
             self.held = None
@@ -190,12 +191,13 @@ class SessionReservation(Reservation):
         self._listeners.close()
         if self.is_open:
             self._detach()
+            ends_whole_transaction = self.owns_transaction or (isinstance(self.bind, Engine) and bool(self.block))
             # The server rolls back the transaction of a lost connection.
             with suppress(SQLAlchemyError), self.cleanup:
-                if self._has_only_reserved:
+                if self._stage is Stage.RESERVING and ends_whole_transaction:
                     self.database.roll_back_reservation()
-                # Both are set only if the request has committed.
-                if not self.matches_response or not self.is_stored:
+                has_committed = self._stage is Stage.STORED and self.matches_response
+                if not has_committed:
                     self.session.rollback()
 
     def interrupt(self) -> None:
@@ -218,7 +220,8 @@ class SessionReservation(Reservation):
 
     def _detach(self) -> None:
         """Marks the reservation as closed, and stops watching the connection."""
-        self.is_open, self.lost_writes = False, self.owns_transaction and any(self._committed)
+        self.is_open = False
+        self.lost_writes = self.owns_transaction and any(self._committed)
         self.guard.detach()
 
     def _free_key(self, unsaved: SessionTransaction | None) -> None:
@@ -296,9 +299,8 @@ class SessionReservation(Reservation):
 
     def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
         """Listens to the end of the session's transactions, to commit a held response before its connection closes."""
-        if transaction.parent or not self.is_open or self.is_stored:
-            return
-        if self.held and isinstance(self.bind, Connection):
+        is_unfinished = self.is_open and self._stage is not Stage.STORED
+        if is_unfinished and not transaction.parent and self.held and isinstance(self.bind, Connection):
             # The application's own connection is about to be closed, so the response cannot wait any longer.
             response, self.held = self.held, None
             defer_callbacks(self.session, transaction)
@@ -337,7 +339,8 @@ class SessionReservation(Reservation):
             self.session.rollback()
         if not self.try_store(response):
             return
-        self.is_stored = self.guard.may_commit = True
+        self._stage = Stage.STORED
+        self.guard.may_commit = True
         if not self.block:
             self._commit_transaction()
         if self.owns_transaction:
@@ -349,7 +352,9 @@ class SessionReservation(Reservation):
 
     def _note_completion(self) -> None:
         """Records that the request has committed, which makes its after_commit callbacks due."""
-        self.matches_response, self.callbacks, self.report.outcome = True, self._due, "executed"
+        self.matches_response = True
+        self.callbacks = self._due
+        self.report.outcome = "executed"
 
     def _commit_transaction(self) -> None:
         try:

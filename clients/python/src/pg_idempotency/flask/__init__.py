@@ -19,7 +19,7 @@ from ..errors import ConfigurationError
 from . import _attempt
 from ._application import Adapter, enclose
 from ._attempt import current_attempt
-from ._nesting import checking_outer, proceed
+from ._nesting import checking_outer, stand_in_view
 from ._request import fingerprint, request_key
 from ._transaction.decorator import protect, raise_mapped
 
@@ -78,7 +78,7 @@ class Idempotency:
         """
         route = declared(self._options | options)
         check_private_names("flask", route.mode)
-        enclose(Adapter(target, unless_exempt(exempt, "request", route, partial(self._decorate, proceed))))
+        enclose(Adapter(target, unless_exempt(exempt, "request", route, partial(self._decorate, stand_in_view))))
 
     def _decorate(self, view: Callable[..., Any], route: Route) -> Callable[..., Any]:
         if route.mode == "attempt":

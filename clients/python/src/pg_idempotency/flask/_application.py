@@ -12,7 +12,7 @@ from flask import Blueprint, Flask, Request, request
 
 from .._http.route import SAFE_METHODS
 from ..errors import setup_error
-from ._nesting import proceed_exempt
+from ._nesting import dispatch_exempt
 
 
 class Adapter(NamedTuple):
@@ -49,7 +49,7 @@ def _adapters(app: Any) -> list[Adapter]:
                 for adapter in adapters:
                     # Not "is", because the target can be the proxy current_app.
                     if adapter.target == target:
-                        call = partial(adapter.select(request) or proceed_exempt, call)
+                        call = partial(adapter.select(request) or dispatch_exempt, call)
         return call()
 
     app.dispatch_request = dispatch_request

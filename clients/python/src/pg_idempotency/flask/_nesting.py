@@ -19,8 +19,8 @@ GetSession = Callable[[], object] | None
 _OUTERMOST = "pg_idempotency.outermost"
 
 
-def proceed(dispatch: Callable[[], Any]) -> Any:
-    """The view that an adapter for an application or a blueprint decorates."""
+def stand_in_view(dispatch: Callable[[], Any]) -> Any:
+    """Calls the request's view. An adapter for an application or a blueprint decorates this function in its place."""
     return dispatch()
 
 
@@ -43,7 +43,7 @@ def checking_outer(protected: Callable[..., Any], route: Route, session: GetSess
     return wrapper
 
 
-def proceed_exempt(dispatch: Callable[[], Any]) -> Any:
+def dispatch_exempt(dispatch: Callable[[], Any]) -> Any:
     """Runs instead of an adapter that exempts the request."""
     try:
         check_exemption(route_name(), holds_key=bool(current_attempt() or open_reservation()))
@@ -71,8 +71,10 @@ def _precedes_handler(protected: Callable[..., Any]) -> bool:
 
     False for a decorated function that the handler calls, possibly after it has had an effect.
     """
+    decorated = unwrap(protected)
+    if decorated is stand_in_view:
+        return True
     view = current_app.view_functions.get(request.endpoint or "")
     view_class = getattr(view, "view_class", None)
     methods = [getattr(view_class, name, None) for name in (request.method.lower(), "dispatch_request")]
-    inner = unwrap(protected)
-    return getattr(inner, "__func__", inner) in [unwrap(each) for each in (proceed, view, *methods) if each]
+    return getattr(decorated, "__func__", decorated) in [unwrap(each) for each in (view, *methods) if each]

@@ -16,7 +16,7 @@ from django.core.handlers.base import BaseHandler
 from django.core.handlers.exception import response_for_exception
 
 from .._own_responses import roll_back_request_transactions
-from .reservation import CLIENT_ERRORS, Exchange, status_of
+from .reservation import CLIENT_ERRORS, Exchange, Stage, status_of
 
 # The request whose view `_call` is running, and the exchanges that it has adopted.
 _current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
@@ -126,13 +126,13 @@ def _call(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args
         except Replaced as replaced:  # A custom dispatch() has not caught it.
             response = replaced.response
         except Exception as error:
-            if not (unfinished := [each for each in exchanges if not each.is_finished]):
+            if not (unfinished := [each for each in exchanges if each.stage is not Stage.FINISHED]):
                 raise
             response = unfinished[-1].replacement
             if response is None:
                 response = respond(unfinished[-1], error, handler.process_exception_by_middleware)
         for exchange in reversed(exchanges):
-            if not exchange.is_finished and response is not None:
+            if exchange.stage is not Stage.FINISHED and response is not None:
                 response = exchange.finish(response)
         return response
     finally:

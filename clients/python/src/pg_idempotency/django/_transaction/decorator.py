@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 from functools import partial, wraps
-from typing import Any, cast
+from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings
@@ -19,7 +19,7 @@ from .._nesting import Enclosing, check_enclosing
 from .._own_responses import problem_response
 from .._request import django_request, header, request_of
 from . import boundary, ninja, rest_framework
-from .reservation import Exchange
+from .reservation import Exchange, Stage
 
 
 def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
@@ -31,17 +31,19 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
         )
     boundary.install()
 
-    def prepare(request: Any) -> Exchange | None:
-        """Returns the request's exchange for this database, or None if this adapter has no key to reserve."""
-        started = vars(django_request(request)).setdefault("_idempotency", {})
-        if (earlier := started.get(using)) and earlier.is_running:  # An outer adapter holds the key.
+    def exchange_for(request: Any) -> Exchange | None:
+        """Creates or resumes the request's exchange for this database. None if this adapter has no key to reserve."""
+        started: dict[str, Exchange] = vars(django_request(request)).setdefault("_idempotency", {})
+        earlier = started.get(using)
+        if earlier and earlier.stage is Stage.RUNNING:  # An outer adapter holds the key.
             return None
-        sent, connection = route.sent_key(request.method, partial(header, request), request), connections[using]
+        sent = route.sent_key(request.method, partial(header, request), request)
+        connection = connections[using]
         if not route.applies(request.method, sent):
             return None
-        if earlier and not earlier.is_finished:  # A retry decorator calls the view again.
+        if earlier and earlier.stage is Stage.BETWEEN_RUNS:  # A retry decorator calls the view again.
             check_nested(earlier.route, route, earlier.name, holds_key=False)
-            return cast(Exchange, earlier)
+            return earlier
         report = earlier.report if earlier and not earlier.report.is_sent else route.report(sent)
         with report.sending_errors():
             report.key = route.key(scope(request), sent)
@@ -57,7 +59,7 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
         api_view = partial(rest_framework.dispatching_view, request)
         check_enclosing(request, route, using, view)
         try:
-            exchange = prepare(request)
+            exchange = exchange_for(request)
         except Exception as error:
             if not (problem := http.problem(error)):
                 raise
@@ -65,12 +67,12 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
         handler = Enclosing(request, route, using, exchange.reject if exchange else None)(handler)
         if not exchange:
             return handler()
-        is_adopted = boundary.adopt(exchange)
+        boundary.adopt(exchange)
         if instance := api_view():
             return rest_framework.run(exchange, instance, handler)
         if ninja.is_running(request):
             return ninja.run(exchange, handler, wrapper)
-        return _run(exchange, handler, is_adopted)
+        return _run(exchange, handler)
 
     # method_decorator passes a new partial for every request.
     if "ninja" in sys.modules and not isinstance(view, partial):
@@ -78,22 +80,26 @@ def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner
     return wrapper
 
 
-def _run(exchange: Exchange, handler: Callable[[], Any], is_adopted: bool) -> Any:
+def _run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
     """Runs a view whose result is its complete response. After an exception, `boundary` finishes the transaction."""
     request = exchange.request
     try:
         try:
             response = exchange.run(handler)
         except Exception as error:
-            if is_adopted:
+            if exchange.is_adopted:
                 raise
             response = boundary.respond(exchange, error)
         context = getattr(request, "parser_context", {})
         if exchange.is_open and "view" in context:  # A custom dispatch() assigns the renderer too late.
             response = context["view"].finalize_response(request, response, *context["args"], **context["kwargs"])
-        # After a retry, the transaction may have begun outside a block that is still open.
-        return response if is_adopted and exchange.is_open and exchange.runs > 1 else exchange.finish(response)
+        is_retry = exchange.runs > 1
+        if is_retry and exchange.is_adopted and exchange.is_open:
+            # The transaction may have begun outside a block that is still open, so `boundary` must finish it.
+            return response
+        return exchange.finish(response)
     except BaseException as error:
-        exchange.is_finished |= not is_adopted
+        if not exchange.is_adopted:
+            exchange.stage = Stage.FINISHED
         exchange.abort(error)
         raise

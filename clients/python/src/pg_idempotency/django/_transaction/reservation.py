@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from enum import Enum, auto
 from typing import Any, NoReturn
 
 from django.core.exceptions import BadRequest, PermissionDenied, SuspiciousOperation
@@ -26,6 +27,17 @@ from .._request import fingerprint, route_name
 CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation
 
 
+class Stage(Enum):
+    """How far a request has come."""
+
+    BETWEEN_RUNS = auto()
+    """The view is not running, and the response is not final, so a retry decorator may call the view again."""
+    RUNNING = auto()
+    """The view is running, so any adapter that is called now is an inner one."""
+    FINISHED = auto()
+    """The response is final. Another call of the view begins a new exchange."""
+
+
 class Exchange(Reservation):
     """The reservation of one Django request, in an atomic block.
 
@@ -43,7 +55,8 @@ class Exchange(Reservation):
         self.request, self.using, self.connection = request, using, connections[using]
         self.database = Django(self.connection)
         self.guard = DjangoGuard(self.connection, self._handlers_transaction)
-        self.is_running = self.is_finished = self.has_committed = self.is_replay = False
+        self.stage = Stage.BETWEEN_RUNS
+        self.has_committed = self.is_replay = False
         self.is_enclosed = self.in_request_transaction = False
         """Whether an atomic block was already open, and whether the database also has ATOMIC_REQUESTS."""
         self.is_adopted = False
@@ -63,8 +76,10 @@ class Exchange(Reservation):
 
         Returns the view's result, or else `replacement`. A retry decorator may call this again.
         """
-        self.raised, self.is_running, self.replacement = False, True, None
-        self.runs, self.guard.before_write = self.runs + 1, None
+        self.stage = Stage.RUNNING
+        self.runs += 1
+        self.raised = False
+        self.replacement = self.guard.before_write = None
         try:
             if replay := self._begin():
                 self._end(commit=True)
@@ -86,7 +101,8 @@ class Exchange(Reservation):
                 self._expect_error_handler()
                 raise
         finally:
-            self.is_running = False
+            if self.stage is Stage.RUNNING:
+                self.stage = Stage.BETWEEN_RUNS
         return self.replacement
 
     def reject(self, error: ConfigurationError, _inner: object) -> NoReturn:
@@ -123,7 +139,8 @@ class Exchange(Reservation):
 
     def _finish(self, response: Any) -> Any:
         """Ends the transaction. Returns the replacement, the view's response, or the response to a failed commit."""
-        self.is_finished, self.guard.before_write = True, None
+        self.stage = Stage.FINISHED
+        self.guard.before_write = None
         try:
             if self.replacement is not None:
                 if self.is_replay and self.route.durable_replays:
