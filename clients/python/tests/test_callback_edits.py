@@ -1,13 +1,15 @@
 """A callback commits its SQLAlchemy session, and then takes a lock. Its edits survive the expiry at that lock."""
 
 import pickle
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from callback_places import ASYNC_SESSION, SESSION, Delivery
-from sqlalchemy import Column, ForeignKey, Integer, Table, Text, func, select
+from sqlalchemy import Column, ForeignKey, Integer, Table, Text, event, func, select
 from sqlalchemy.dialects.postgresql import ARRAY, JSONB
 from sqlalchemy.exc import InvalidRequestError
-from sqlalchemy.ext.mutable import MutableDict
+from sqlalchemy.ext.mutable import Mutable, MutableDict
 from sqlalchemy.orm import backref, declarative_base, relationship, selectinload
 from sqlalchemy.orm.attributes import flag_modified
 from test_core import subject  # noqa: F401
@@ -59,6 +61,27 @@ class LinkedInvoice(Base):
     credits = relationship(LinkedLine, secondary=CREDIT, backref="credited_in", lazy="selectin")
 
 
+class Document(Mutable, dict):
+    """Like the types of sqlalchemy-json, it reports a change before making it. A deep copy keeps its parents."""
+
+    @classmethod
+    def coerce(cls, key, value):
+        return value if isinstance(value, cls) else cls(value)
+
+    def __setitem__(self, key, value):
+        self.changed()
+        super().__setitem__(key, value)
+
+
+class DocumentInvoice(Base):
+    __table__ = Table(
+        "invoice",
+        declarative_base().metadata,
+        Column("id", Integer, primary_key=True),
+        Column("data", Document.as_mutable(JSONB())),
+    )
+
+
 LINES = "ARRAY(SELECT id FROM invoice_line WHERE invoice_id = 1 ORDER BY id)"
 EXPIRED, CONFLICT = "expired at that lock", "Invoice.data changed"
 
@@ -84,7 +107,7 @@ class Billing:
         """Calls `service` in a callback that has loaded the invoice, and then committed."""
 
         def work(_):
-            invoice = self.session.get(model, 1, options=[selectinload(model.lines)])
+            invoice = self.session.get(model, 1, options=[selectinload(model.lines)] if hasattr(model, "lines") else [])
             self.session.commit()
             service(invoice)
 
@@ -292,3 +315,55 @@ def test_one_warning_when_a_lock_expires_objects(billing, logged):
     for _ in range(2):
         billing.run(lambda _: billing.lock())
         assert len(logged(EXPIRED)) == 1
+
+
+def test_unedited_value_of_a_custom_type_is_not_written_back(billing):
+    billing.run(lambda _: billing.change_elsewhere("""data = '{"n": 1}'"""), model=DocumentInvoice)
+    assert billing.stored("data") == {"n": 1}
+
+
+def test_edit_that_follows_its_own_notification(billing):
+    def service(invoice):
+        data = invoice.data
+        billing.lock()
+        data["paid"] = True
+
+    billing.run(service, model=DocumentInvoice)
+    assert billing.stored("data") == {"n": 0, "paid": True}
+
+
+def test_first_expiry_of_a_column_does_not_disturb_another_threads_assignment(billing):
+    class Fresh(declarative_base()):
+        __table__ = Invoice.__table__
+
+    is_assigning, has_expired = threading.Event(), threading.Event()
+
+    @event.listens_for(Fresh.data, "set")
+    def pause(*_):
+        is_assigning.set()
+        has_expired.wait(120)
+
+    with ThreadPoolExecutor() as threads:
+        assignment = threads.submit(Fresh, data={})
+        assert is_assigning.wait(120)
+        try:
+            billing.run(lambda _: billing.lock(), model=Fresh)
+        finally:
+            has_expired.set()
+        assert assignment.result().data == {}
+
+
+def test_held_value_and_reloaded_value_are_both_edited(billing):
+    def service(invoice):
+        held, held_tags = invoice.tracked, invoice.tags
+        billing.lock()
+        reloaded, reloaded_tags = invoice.tracked, invoice.tags
+        held["a"] = 1
+        reloaded["b"] = 2
+        held_tags.append("a")
+        flag_modified(invoice, "tags")
+        reloaded_tags.append("b")
+
+    billing.run(service)
+    assert billing.stored("tracked") == {"n": 0, "a": 1, "b": 2}
+    assert billing.stored("tags") == ["a", "b"]

@@ -4,9 +4,12 @@
 """
 
 import sys
+from collections import deque
+from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 from inspect import isfunction, unwrap
+from threading import Lock
 from typing import Any
 from weakref import WeakMethod
 
@@ -31,6 +34,7 @@ OPTIONAL = [
     "ninja.operation:PathView _ninja_operation",
     "psycopg:Connection _num_transactions",
     "rest_framework.request:Request _request",
+    "sqlalchemy.event.attr:_ListenerCollection for_modify listeners",
     "sqlalchemy.orm.attributes:AttributeEventToken key",
     "sqlalchemy.orm.collections:CollectionAdapter __iter__ append_with_event remove_with_event",
     "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
@@ -38,6 +42,8 @@ OPTIONAL = [
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
     "werkzeug.wrappers.request:Request _cached_data",
 ]
+_LISTENERS = "sqlalchemy.event.attr._ListenerCollection"
+_listening = Lock()
 
 
 def check_private_names(framework: str, mode: str | None) -> None:
@@ -105,6 +111,21 @@ def has_before_commit_listener(session: object) -> bool:
 def attribute_name(initiator: object) -> str:
     """Returns the name of the attribute that has fired an event."""
     return str(_get(initiator, "key", "sqlalchemy.orm.AttributeEventToken"))
+
+
+def listen_while_in_use(attribute: object, name: str, listener: Callable[..., None]) -> None:
+    """Adds a listener of raw states to a mapped attribute, although another thread may be firing the event."""
+    from sqlalchemy import event
+
+    dispatch = _get(attribute, "dispatch", "sqlalchemy.orm.QueryableAttribute")
+    with _listening:
+        collection = _get(getattr(dispatch, name), "for_modify", _LISTENERS)(dispatch)
+        # The listeners are in a deque, which raises an error if it grows during an iteration. A list does not.
+        collection.listeners = list(_get(collection, "listeners", _LISTENERS))
+        try:
+            event.listen(attribute, name, listener, raw=True)
+        finally:
+            collection.listeners = deque(collection.listeners)
 
 
 def collection_members(collection: object) -> Any:

@@ -4,7 +4,7 @@ In `order.lines.append(Line(number=next_number()))`, a lock in next_number() exp
 `order.lines`. The line is then appended to a list that the order no longer has. This module remembers such held values,
 and repeats their edits on the reloaded ones. It prevents no expiry, so a read after the lock sees the current row.
 
-The listeners are global, because the last flush follows the callback. They ignore objects that are not tracked.
+The listeners are never removed, because the last flush follows the callback. They ignore objects that are not tracked.
 """
 
 import re
@@ -20,7 +20,7 @@ from sqlalchemy.orm import InstanceState, Mapper, RelationshipProperty, Session
 from sqlalchemy.orm.attributes import flag_modified
 
 from ..._support.log import warn_once
-from ..._support.private_names import attribute_name
+from ..._support.private_names import attribute_name, listen_while_in_use
 from .held import HeldCollection, HeldValue, hold_value, is_editable
 
 _KEY = "pg_idempotency_edits"
@@ -28,7 +28,7 @@ _KEY = "pg_idempotency_edits"
 _tracked: set[int] = set()
 """The id() of each state that may have that entry. Reading `info` would create a dictionary for every other object."""
 _sessions: WeakSet[Session] = WeakSet()
-"""The sessions that have tracked an object. The flushes of other sessions need no search."""
+"""The sessions that have tracked an object, and whose flushes call `_before_flush`."""
 _FLUSHES_QUEUED_MEMBERS = [int(number) for number in re.findall(r"\d+", __version__)] >= [2, 0, 19]
 """Whether a flush stores the changes that a backref has queued for an unloaded many-to-many collection."""
 
@@ -69,7 +69,9 @@ def _edits_of(state: InstanceState[Any]) -> _Edits:
 
 def track(session: Session, states: Iterable[InstanceState[Any]]) -> None:
     """Copies the objects' editable values at a callback's commit, so that later edits can be detected."""
-    _sessions.add(session)
+    if session not in _sessions:
+        _sessions.add(session)
+        event.listen(session, "before_flush", _before_flush)
     for state in states:
         edits = _edits_of(state)
         for name, value in state.dict.items():
@@ -103,9 +105,9 @@ def _loaded_collections(state: InstanceState[Any]) -> list[str]:
 
 
 def _listen_to_column(attribute: object) -> None:
-    if not event.contains(attribute, "modified", _store_values):
-        event.listen(attribute, "modified", _store_values, raw=True)
-        event.listen(attribute, "set", _replace_values, raw=True)
+    if not event.contains(attribute, "modified", _note_modified):
+        listen_while_in_use(attribute, "set", _replace_values)
+        listen_while_in_use(attribute, "modified", _note_modified)
 
 
 @event.listens_for(Mapper, "expire", raw=True)
@@ -140,14 +142,18 @@ def _replace_values(state: InstanceState[Any], _value: object, old: object, init
             flag_modified(state.object, name)
 
 
-def _store_values(state: InstanceState[Any], initiator: object) -> None:
-    """Merges the edits of a column's expired values at flag_modified(), which MutableDict and MutableList call too."""
+def _note_modified(state: InstanceState[Any], initiator: object) -> None:
+    """Listens to flag_modified(), which MutableDict and MutableList call too."""
     if id(state) in _tracked and (edits := state.info.get(_KEY)):
-        name = attribute_name(initiator)
-        for held in edits.expired(name):
-            current = getattr(state.object, name)  # flag_modified() rejects an attribute that is not loaded.
-            if held.value is not current and held.is_edited:
-                state.dict[name] = held.apply_to(current, partial(_report_conflict, state, name, edits.is_record))
+        _store_values(state, edits, attribute_name(initiator))
+
+
+def _store_values(state: InstanceState[Any], edits: _Edits, name: str) -> None:
+    """Merges the edits of a column's expired values into its current value."""
+    for held in edits.expired(name):
+        current = getattr(state.object, name)  # flag_modified() rejects an attribute that is not loaded.
+        if held.value is not current and held.is_edited:
+            state.dict[name] = held.apply_to(current, partial(_report_conflict, state, name, edits.is_record))
 
 
 def _report_conflict(state: InstanceState[Any], name: str, is_record: bool, may_be_redone: bool) -> None:
@@ -161,13 +167,13 @@ def _report_conflict(state: InstanceState[Any], name: str, is_record: bool, may_
     warn_once(problem)
 
 
-@event.listens_for(Session, "before_flush")
 def _before_flush(session: Session, *_: object) -> None:
-    """Includes the edits of held collections in the flush, and copies the values that it stores."""
-    for state in map(inspect, session.dirty) if session in _sessions else ():
+    """Includes the edits of held values and collections in the flush, and copies the values that it stores."""
+    for state in map(inspect, session.dirty):
         if id(state) in _tracked and (edits := state.info.get(_KEY)):
             _store_collections(state, edits)
             for name in set(state.mapper.column_attrs.keys()) - state.unmodified:
+                _store_values(state, edits, name)  # An edit can follow its flag_modified().
                 edits.hold(name, state.dict.get(name))
 
 

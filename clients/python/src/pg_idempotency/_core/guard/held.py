@@ -31,7 +31,7 @@ class HeldValue:
         if self.is_edited:
             if reloaded == self.original:
                 return self.value
-            self.reloaded = deepcopy(reloaded)
+            self.reloaded = _copy(reloaded)
         return reloaded
 
     def apply_to(self, current: object, on_conflict: Callable[[bool], None]) -> object:
@@ -41,7 +41,7 @@ class HeldValue:
         """
         may_be_redone = self.reloaded is not _ABSENT and self.reloaded != current
         merged = _merge(self.original, self.value, current, lambda: on_conflict(may_be_redone))
-        self.original, self.reloaded = deepcopy(self.value), _ABSENT
+        self.original, self.reloaded = _copy(self.value), _ABSENT
         return merged
 
 
@@ -54,28 +54,51 @@ def hold_value(value: object) -> HeldValue | None:
     if not is_editable(value):
         return None
     try:
-        held = HeldValue(value, deepcopy(value))
+        held = HeldValue(value, _copy(value))
         return None if held.is_edited else held
     except Exception:  # The elements of a custom type may not support copies or comparisons.
         return None
 
 
+def _copy(value: object) -> object:
+    """Copies into plain containers. Filling a deep copy of a custom Mutable type would mark its object as modified."""
+    if isinstance(value, dict):
+        return {key: _copy(member) for key, member in value.items()}
+    if isinstance(value, list):
+        return [_copy(element) for element in value]
+    return set(value) if isinstance(value, set) else deepcopy(value)
+
+
 def _merge(original: object, edited: object, current: object, on_conflict: Callable[[], None]) -> object:
-    """Applies the difference between `original` and `edited` to `current`. Dictionaries are merged by key, in place."""
+    """Applies the difference between `original` and `edited` to `current`. Dictionaries are merged by key.
+
+    A container is changed in place, because the callback may hold `current` too. That uses the methods of the built-in
+    types, because those of a Mutable type would call flag_modified(), and so start this merge again.
+    """
     if edited in (original, current):
         return current
-    if current == original:
-        return edited
     if not (isinstance(original, dict) and isinstance(edited, dict) and isinstance(current, dict)):
+        if current == original:
+            return _replace(current, edited)
         on_conflict()
         return current
     for key in {**original, **edited}:
         merged = _merge(original.get(key, _ABSENT), edited.get(key, _ABSENT), current.get(key, _ABSENT), on_conflict)
-        # A MutableDict's own methods would call flag_modified(), and so start this merge again.
         if merged is _ABSENT:
             dict.pop(current, key, None)
         else:
             dict.__setitem__(current, key, merged)
+    return current
+
+
+def _replace(current: object, edited: object) -> object:
+    if isinstance(current, list) and isinstance(edited, list):
+        list.__setitem__(current, slice(None), edited)
+    elif isinstance(current, set) and isinstance(edited, set):
+        set.clear(current)
+        set.update(current, edited)
+    else:
+        return edited
     return current
 
 
