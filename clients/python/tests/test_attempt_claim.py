@@ -68,7 +68,30 @@ def test_claim_of_another_worker_is_not_released(proxied, wire, logged):
     assert logged("") == []
 
 
-def test_route_releases_a_claim_whose_retry_is_lost_too(case, framework, monkeypatch):
+@pytest.mark.parametrize("subject", ["django", "sqlalchemy session"], indirect=True)
+def test_connection_that_is_lost_before_a_later_run_starts(proxied, wire):
+    with pytest.raises(package.NotPerformedError):
+        proxied.attempt(raising(package.NotPerformedError), "book:v1")
+    wire.lose = "may_have_acted"
+    with pytest.raises(DRIVER_ERRORS):
+        proxied.attempt(never, "book:v1")
+    assert proxied.attempt(lambda run: run.may_have_acted, "book:v1").response is False
+
+
+@pytest.mark.parametrize("subject", ["django", "sqlalchemy session"], indirect=True)
+def test_connection_that_is_lost_while_the_provider_does_nothing(proxied):
+    def unreachable(_):
+        proxied.database.execute("""SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
+                                     WHERE datname = current_database() AND client_addr IS NULL AND usename = 'shop'""")
+        raise package.NotPerformedError
+
+    with pytest.raises(package.NotPerformedError):
+        proxied.attempt(unreachable, "book:v1")
+    assert proxied.attempt(lambda run: run.may_have_acted, "book:v1").response is False
+
+
+@pytest.mark.parametrize("second_try", [ConnectionResetError, package.UnavailableError])
+def test_route_releases_a_claim_whose_retry_fails_too(case, framework, second_try, monkeypatch):
     def losing(execute):
         async def lose(self, call):
             row = await execute(self, call)
@@ -78,7 +101,7 @@ def test_route_releases_a_claim_whose_retry_is_lost_too(case, framework, monkeyp
 
         return lose
 
-    losses, send = [ConnectionResetError] * 2, case.serve(framework)
+    losses, send = [second_try, ConnectionResetError], case.serve(framework)
     for kind in store.BlockingStore, store.LoopStore:
         monkeypatch.setattr(kind, "_execute", losing(kind._execute))
     # The release runs in the background, so FastAPI's event loop must outlast the request.

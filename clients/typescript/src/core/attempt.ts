@@ -8,7 +8,9 @@ import {
   InTransactionError,
   NotPerformedError,
   ResponseNotStoredError,
+  StaleAttemptError,
   TransientStatusError,
+  WrongStateError,
 } from '../database/errors.js';
 import { checkName } from '../database/names.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
@@ -153,17 +155,19 @@ async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, begin: Call): Pro
     return row;
   } catch (error) {
     // COMMIT may have succeeded. The error cannot tell, because an ORM's errors for a lost connection have no SQLSTATE.
-    if (isAcquired) await releaseUnstarted(owner);
+    if (isAcquired) await releaseReconnecting(owner, () => owner.cancel('the callback did not start'));
     throw error;
   }
 }
 
-async function releaseUnstarted(owner: Ownership): Promise<void> {
+/** Repeats a release that fails, because the attempt would otherwise become unknown although it had no effect. */
+async function releaseReconnecting(owner: Ownership, release: () => Promise<void>): Promise<void> {
   for (let tries = 0; ; tries++) {
     try {
-      return await owner.cancel('the callback did not start');
-    } catch {
-      if (tries === RECONNECT_DELAYS_MS.length) return owner.warn(NOT_RECORDED);
+      return await release();
+    } catch (error) {
+      const isRejected = error instanceof StaleAttemptError || error instanceof WrongStateError;
+      if (isRejected || tries === RECONNECT_DELAYS_MS.length) return owner.warn(NOT_RECORDED);
       await sleep(RECONNECT_DELAYS_MS[tries]);
     }
   }
@@ -184,8 +188,8 @@ async function perform<T, Tx>(
     // The note omits the message, which may contain request data.
     const note = error instanceof Error ? error.name : 'Error';
     const reason = result ? 'the result was not stored' : 'the callback failed';
-    const ended = error instanceof NotPerformedError && !result ? owner.release(note) : owner.fail(note, reason);
-    await ended.catch(() => owner.warn(NOT_RECORDED)); // The lease then expires, which is safe.
+    if (error instanceof NotPerformedError && !result) await releaseReconnecting(owner, () => owner.release(note));
+    else await owner.fail(note, reason).catch(() => owner.warn(NOT_RECORDED)); // The lease then expires, which is safe.
     // After a provider call, a 4xx response would tell the client that nothing has happened.
     const status = classify(error)?.httpStatus ?? 500;
     const happened = result ? 'was called' : 'may have been called';

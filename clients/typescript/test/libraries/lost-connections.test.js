@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { CompiledQuery } from 'kysely';
-import { attempt } from 'pg-idempotency';
+import { attempt, NotPerformedError } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { startProxy } from '../round-trips/proxy.js';
 import { atEnd, connection, count, insert, items, newPool, select } from '../support/database.js';
@@ -58,7 +58,17 @@ for (const [name, [database, execute]] of Object.entries(LIBRARIES)) {
     assert.deepEqual((await call(describeRun)).response, [2, false]);
   });
 
-  test(`${name}: that release keeps the doubt about an earlier run`, async () => {
+  test(`${name}: a run that was not performed is released although the first try loses its connection`, async () => {
+    const call = caller('book:v1');
+    loseResponse('release_attempt');
+    await assert.rejects(
+      call(() => Promise.reject(new NotPerformedError('no connection'))),
+      NotPerformedError,
+    );
+    assert.deepEqual((await call(describeRun)).response, [2, false]);
+  });
+
+  test(`${name}: the release of a claim keeps the doubt about an earlier run`, async () => {
     const call = caller('charge:v1');
     await assert.rejects(
       call(() => Promise.reject(new RangeError())),

@@ -71,12 +71,14 @@ class LoopSignal(Signal):
 class Store(ABC):
     async def call(self, call: Call) -> Row:
         """Commits one call, with one retry after a temporary failure. The call's fencing token makes that safe."""
+        cause: Exception | None = None
         for _ in range(2):
             try:
                 with translated(call.schema, call.function):
                     return await self._execute(call)
-            except UnavailableError:  # No connection became free.
-                raise
+            except UnavailableError as busy:  # No connection became free.
+                # The cause tells the caller that the first try may have committed.
+                raise busy from cause or busy.__cause__
             except Exception as error:
                 if not is_temporary(error):
                     raise

@@ -151,7 +151,12 @@ class Run:
         if row[0] != "acquired":
             require_finished(row[0], row[7])
             return Outcome.of(row)
-        await lease.prepare(self.send, row)
+        try:
+            await lease.prepare(self.send, row)
+        except Exception as error:
+            if is_lost(error):
+                await self._release_on_new_connection()
+            raise
         return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
 
     async def _claim(self, call: Call) -> Row:
@@ -167,11 +172,24 @@ class Run:
         except Exception as error:
             # Once the key is acquired, any error is that of COMMIT, whichever class the ORM gives it.
             may_own = is_lost(error) if autocommits else row and row[0] == "acquired"
-            if may_own and not self._is_in_test:
-                with best_effort("reconnect"):
-                    if await self._reconnect():
-                        await self.lease.release_unconfirmed(self.send)
+            if may_own:
+                await self._release_on_new_connection()
             raise
+
+    async def _release_on_new_connection(self) -> None:
+        """Releases the key of a run whose callback has not started, if the connection can be replaced."""
+        with best_effort("reconnect"):
+            if not self._is_in_test and await self._reconnect():
+                await self.lease.release_unconfirmed(self.send)
+
+    async def _send_reconnecting(self, call: Call) -> Row:
+        """Like `send`, but tries once more if an ORM's connection is lost. The fencing token makes that safe."""
+        try:
+            return await self.send(call)
+        except Exception as error:
+            if self._is_in_test or not (is_lost(error) and await self._reconnect()):
+                raise
+        return await self.send(call)
 
     async def renew(self, current: Attempt) -> None:
         """Renews the lease once, unless its connection is in a transaction, where the renewal would not commit."""
@@ -192,7 +210,7 @@ class Run:
             await self._end_transaction("rollback")
         is_free = isinstance(error, NotPerformedError) and self.result is None
         # The note omits the message, which may contain request data.
-        await self.lease.give_up(self.send, type(error).__name__, is_free=is_free)
+        await self.lease.give_up(self._send_reconnecting, type(error).__name__, is_free=is_free)
 
     def explain(self, error: BaseException) -> None:
         """Raises another error if this one would not tell the caller that the provider may have acted."""

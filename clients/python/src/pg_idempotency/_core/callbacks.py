@@ -1,6 +1,8 @@
 """Finds callbacks that return without having done their work, which would be recorded as done."""
 
+from functools import partial
 from inspect import isasyncgen, isasyncgenfunction, iscoroutine, iscoroutinefunction, isgenerator, isgeneratorfunction
+from types import FunctionType, MethodType
 
 from .._support.log import warn_once
 
@@ -13,7 +15,9 @@ def check_callback(callback: object) -> None:
 
 
 def require_synchronous(argument: str, callback: object) -> None:
-    if callable(callback) and (iscoroutinefunction(callback) or iscoroutinefunction(type(callback).__call__)):
+    # A proxy, as from a wrapt decorator, looks like the function that it wraps, but may run it to its end.
+    called = callback if type(callback) in (FunctionType, MethodType, partial) else type(callback).__call__
+    if iscoroutinefunction(called):
         raise TypeError(f"{argument} is asynchronous, so calling it does not run it; use pg_idempotency.aio")
 
 
