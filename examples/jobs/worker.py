@@ -5,6 +5,7 @@
 
 import os
 from collections.abc import Sequence
+from functools import partial
 
 import httpx
 from celery import Celery, Task
@@ -66,12 +67,10 @@ def place_order(
         send_mail.apply_async([mail], task_id=mail_id)
 
 
-def post_mail(current: Attempt) -> Result:
+def post_mail(url: str, current: Attempt) -> Result:
     try:
         # Exactly one request: httpx.post() does not retry.
-        response = httpx.post(
-            os.environ["MAIL_URL"], json=current.request,
-            follow_redirects=False, timeout=20)
+        response = httpx.post(url, json=current.request, follow_redirects=False, timeout=20)
     except (httpx.ConnectError, httpx.ConnectTimeout) as error:
         raise NotPerformedError("could not connect") from error
     status = response.status_code
@@ -85,8 +84,9 @@ def post_mail(current: Attempt) -> Result:
 
 @app.task(**OPTIONS)
 def send_mail(task: Task, mail: dict[str, str]) -> None:
+    post = partial(post_mail, os.environ["MAIL_URL"])
     with Session(engine) as session:
         outcome = attempt(session, "mail", "send-mail:v1",
-                          task.request.id, mail, post_mail)
+                          task.request.id, mail, post)
     if outcome.state == "refused":
         raise RefusedError(f"status {outcome.http_status}")

@@ -48,13 +48,14 @@ async function placeOrder(job: Job<Order>): Promise<void> {
   }
 }
 
+const MAIL_URL = new URL(process.env.MAIL_URL!);
 const NOT_CONNECTED = [
   'ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN', 'UND_ERR_CONNECT_TIMEOUT',
 ];
 
 async function postMail({ request }: Attempt<Mail>) {
   // Exactly one request: fetch() does not retry after a failure.
-  const { ok, status, body } = await fetch(process.env.MAIL_URL!, {
+  const { ok, status, body } = await fetch(MAIL_URL, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify(request),
