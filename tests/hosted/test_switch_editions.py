@@ -389,7 +389,8 @@ def test_switch_off_and_reinstall(sh, shop):
     switch(sh)
     before = state(sh)
     query(sh, "ALTER TABLE account ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
-    assert "would be affected by row-level security" in sh.run('! sql <<<"$1" 2>&1', REMOVE)
+    lenient_psql = 'sql -v ON_ERROR_STOP=0 -v ON_ERROR_ROLLBACK=on <<<"$1" 2>&1'
+    assert "would be affected by row-level security" in sh.run(lenient_psql, REMOVE)
     query(sh, "ALTER TABLE account NO FORCE ROW LEVEL SECURITY")
     assert query(sh, f"{REMOVE}\n{HAS_EXTENSION};\n{REINSTALL}\n{GRANT}") == "f"
     assert state(sh) == before
