@@ -89,8 +89,8 @@ sed -i -E "/^name = \"(pg-)?idempotency\"/{n;s/$old/$NEXT/}" Cargo.lock clients/
 sed -i "/\"name\": \"pg-idempotency\"/{n;s/$old/$NEXT/}" package.json clients/typescript/package{,-lock}.json
 sed -i "s/\"version\": \"$old\"/\"version\": \"$NEXT\"/" META.json
 sed -i "s/:$old-pg/:$NEXT-pg/g" docs/{install,containers}.md
-sed -i -E "s/Version $old(, not released yet)?\./Version $NEXT, not released yet./" README.md
-sed -i -E "s/^(## $old), not released yet/\1/; s/^## $old/## $NEXT, not released yet\n\n&/" CHANGELOG.md
+sed -i "s/This is version $old\./This is version $NEXT./" README.md
+sed -i "s/^## $old.*/## $NEXT, in progress\n\n## $RELEASE\n\nCommit \`$(cut -c 1-7 "$FOLDER/commit")\`./" CHANGELOG.md
 sed -i "s/^ $old *| f / $(printf '%-10s' "$NEXT") | f /" tests/regress/expected/maintenance/installation/extension_ledger.out
 cat >sql/update/steps.sql <<SQL
 -- Steps of the update from $RELEASE that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.

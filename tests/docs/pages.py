@@ -49,7 +49,7 @@ OTHER_PAGES = (
 )
 
 # In lines.
-LONGEST_FRONT_PAGE = 250
+LONGEST_FRONT_PAGE = 160
 LONGEST_PAGE = 400
 # The pages whose sections build on each other.
 TUTORIALS = ("sql-quick-start",)

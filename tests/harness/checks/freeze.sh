@@ -25,6 +25,7 @@ for file in dump.sql replay.out http_records.jsonl; do echo given >"$frozen/$fil
 check_match 'a release is frozen' "^Froze $version and started $next" "$(scripts/freeze.sh $next | tail -n 1)"
 check 'existing files are kept' given "$(cat "$frozen/dump.sql")"
 check 'the commit is recorded' "$(git rev-parse HEAD)" "$(cat "$frozen/commit")"
+check 'the changelog names the commit' "Commit \`$(git rev-parse HEAD | cut -c 1-7)\`." "$(grep -m 1 ^Commit CHANGELOG.md)"
 check 'the SQL edition is recorded' "$(git show HEAD:sql/hosted/idempotency.sql | cksum)" "$(cksum <"$frozen/hosted.sql")"
 check 'all seven checksums match' 7 "$(cd "$frozen" && sha256sum --check SHA256SUMS | grep -c ': OK$')"
 check 'the test of C symbols lists the release' 1 "$(grep -c "$frozen/idempotency--$version.sql" src/server_tests.rs)"
