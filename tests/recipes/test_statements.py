@@ -43,7 +43,8 @@ OTHER_FORMS = {
         ALL,
     ),
     "DELETE": (
-        f"""{FRESH_ROWS}, moved AS (DELETE FROM posting AS p USING fresh AS f WHERE p.event_id = f.event_id RETURNING f.*)
+        f"""{FRESH_ROWS}, moved AS (
+                DELETE FROM posting AS p USING fresh AS f WHERE p.event_id = f.event_id RETURNING f.*)
             INSERT INTO wallet SELECT 4, sum(DISTINCT cents) FROM moved HAVING count(*) > 0""",
         ALL,
     ),
@@ -95,7 +96,8 @@ BOOK = "INSERT INTO wallet SELECT 10 + cents, cents FROM"
 DISCARDING = {
     "limit in the same query": f"{BOOK} posting WHERE {ACCEPT_ROW} ORDER BY event_id LIMIT 2",
     "join in the same query": f"""{JOIN_METHODS["hash"]} {BOOK} posting
-        JOIN (SELECT wallet_id FROM wallet WHERE cents < 0 OR wallet_id < 3) AS w USING (wallet_id) WHERE {ACCEPT_ROW}""",
+        JOIN (SELECT wallet_id FROM wallet WHERE cents < 0 OR wallet_id < 3) AS w USING (wallet_id)
+        WHERE {ACCEPT_ROW}""",
     "query that is scanned again": f"""{NESTED_LOOP} {BOOK} generate_series(1, 3) AS wallet_id
         LEFT JOIN (SELECT * FROM posting WHERE {ACCEPT_ROW}) AS p USING (wallet_id) WHERE COALESCE(cents, 0) > 0""",
     "filter after the call": f"{FRESH_ROWS} {BOOK} fresh WHERE wallet_id < 3",
@@ -106,7 +108,9 @@ DISCARDING = {
     "no row to update": f"{NESTED_LOOP} {ONE.replace('wallet_id = 1', 'wallet_id IS NOT NULL AND cents < 0')}",
     # After another statement, DO runs in a transaction block, where a loop reads ten rows ahead.
     "query of a loop that ends early": f"""SELECT; DO $$ DECLARE item posting; BEGIN
-        FOR item IN SELECT * FROM posting WHERE {ACCEPT_ROW} LOOP {BOOK} (SELECT item.*) AS p; EXIT; END LOOP; END $$""",
+        FOR item IN SELECT * FROM posting WHERE {ACCEPT_ROW} LOOP
+            {BOOK} (SELECT item.*) AS p; EXIT;
+        END LOOP; END $$""",
 }
 
 
