@@ -1,5 +1,6 @@
 """Mistakes in a call of a core function that would leave its work undone without an error."""
 
+import asyncio
 from contextlib import nullcontext
 from functools import partial
 
@@ -39,6 +40,25 @@ def test_asynchronous_callback_is_rejected_before_the_claim(subject, callback):
     with pytest.raises(TypeError, match="^record is asynchronous"):
         subject.attempt(never, "book:v1", record=callback)
     assert subject.attempt(lambda run: run.number, "book:v1").response == 1
+
+
+@pytest.mark.parametrize("subject", ["psycopg"], indirect=True)
+def test_proxy_that_runs_an_asynchronous_function_is_accepted(subject):
+    async def book(_):
+        return "booked"
+
+    class Proxy:
+        """Passes for the function that it wraps, as a decorator of the package wrapt does."""
+
+        __class__ = type(book)
+
+        def __getattr__(self, name):
+            return getattr(book, name)
+
+        def __call__(self, run):
+            return asyncio.run(book(run))
+
+    assert subject.attempt(Proxy(), "book:v1").response == "booked"
 
 
 @BOTH_VERSIONS
