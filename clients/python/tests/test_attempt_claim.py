@@ -78,11 +78,14 @@ def test_connection_that_is_lost_before_a_later_run_starts(proxied, wire):
     assert proxied.attempt(lambda run: run.may_have_acted, "book:v1").response is False
 
 
-@pytest.mark.parametrize("subject", ["django", "sqlalchemy session"], indirect=True)
+@pytest.mark.parametrize("subject", ["django"], indirect=True)
 def test_connection_that_is_lost_while_the_provider_does_nothing(proxied):
+    """Unlike a session, Django keeps its connection during the callback."""
+
     def unreachable(_):
-        proxied.database.execute("""SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity
-                                     WHERE datname = current_database() AND client_addr IS NULL AND usename = 'shop'""")
+        with proxied.connection.cursor() as cursor:
+            cursor.execute("SELECT pg_backend_pid()")
+            proxied.database.execute("SELECT pg_terminate_backend(%s, 60000)", cursor.fetchone())
         raise package.NotPerformedError
 
     with pytest.raises(package.NotPerformedError):
