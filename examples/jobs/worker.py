@@ -70,7 +70,8 @@ def place_order(
 def post_mail(url: str, current: Attempt) -> Result:
     try:
         # Exactly one request: httpx.post() does not retry.
-        response = httpx.post(url, json=current.request, follow_redirects=False, timeout=20)
+        response = httpx.post(url, json=current.request,
+                              follow_redirects=False, timeout=20)
     except (httpx.ConnectError, httpx.ConnectTimeout) as error:
         raise NotPerformedError("could not connect") from error
     status = response.status_code
