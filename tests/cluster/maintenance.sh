@@ -22,7 +22,7 @@ CREATE TABLE legacy (scope, key, request, response, status, at) AS
 SQL
 
 # A worker would read this time zone's offset +159 as 01:59.
-FAR=FAR-159
+FAR='FAR-159'
 check 'requests are imported from a local table' 10 "$(PGTZ=$FAR run -c "SELECT import_requests('order:v1', 'TABLE legacy LIMIT 10')")"
 setup -c "SELECT create_distributed_table('legacy', 'scope')"
 check 'the rest is imported in batches from a distributed table' 20 \
