@@ -37,8 +37,8 @@ def current_version(root: Path) -> str:
 
 
 def last_release(root: Path) -> str:
-    """Return the newest frozen version."""
-    versions = [path.parent.name for path in root.glob("tests/upgrade/*/idempotency--*.sql")]
+    """Return the newest frozen version before the current one, whose fixtures may already be in place."""
+    versions = {path.parent.name for path in root.glob("tests/upgrade/*/idempotency--*.sql")} - {current_version(root)}
     return max(versions, key=lambda version: [int(part) for part in version.split(".")])
 
 

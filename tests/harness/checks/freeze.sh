@@ -22,7 +22,10 @@ git checkout --quiet README.md
 # Recording these files would need a server, so the test provides them.
 mkdir "$frozen"
 for file in dump.sql replay.out http_records.jsonl; do echo given >"$frozen/$file"; done
-check_match 'a release is frozen' "^Froze $version and started $next" "$(scripts/freeze.sh $next | tail -n 1)"
+PYTHONPATH=scripts/generate python3 -B -c 'import statements as s; print(s.install_script(s.ROOT), end="")' \
+    >"$frozen/idempotency--$version.sql"
+check_match 'a release is frozen although its install script is in place' \
+    "^Froze $version and started $next" "$(scripts/freeze.sh $next | tail -n 1)"
 check 'existing files are kept' given "$(cat "$frozen/dump.sql")"
 check 'the commit is recorded' "$(git rev-parse HEAD)" "$(cat "$frozen/commit")"
 check 'the changelog names the commit' "Commit \`$(git rev-parse HEAD | cut -c 1-7)\`." "$(grep -m 1 ^Commit CHANGELOG.md)"
