@@ -176,9 +176,13 @@ _UNDEFINED_SCHEMA_OR_FUNCTION = ("3F000", "42883")
 
 def _driver_errors(error: BaseException | None) -> Iterator[BaseException]:
     """Unwraps ORM errors. An application's own exception is not unwrapped: it has already chosen a response."""
-    while error is not None and type(error).__module__.startswith(_DRIVERS):
+    while error is not None and is_driver_error(error):
         yield error
         error = error.__cause__
+
+
+def is_driver_error(error: BaseException) -> bool:
+    return type(error).__module__.startswith(_DRIVERS)
 
 
 def sqlstate(error: BaseException) -> str:

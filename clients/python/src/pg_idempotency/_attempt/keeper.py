@@ -8,14 +8,15 @@ import time
 from typing import NamedTuple
 
 from .._core.lease import Lease
+from .._core.retry import Wait, outcome_name
 from .._database.statements import Call, Result, Row
 from .._http.events import OutcomeName, Report
 from .._http.problem import not_stored
 from .._http.status import is_success
 from .._support.blocking import run
 from .._support.log import logger
-from ..errors import InProgressError, InvalidArgumentError, TransientStatusError, UnavailableError, sqlstate
-from .store import BlockingStore, Store
+from ..errors import InProgressError, InvalidArgumentError, TransientStatusError, sqlstate
+from .store import BlockingStore, Store, is_temporary
 
 RETRY_SECONDS = 60.0
 """How long an outcome is kept in memory while the database is unavailable."""
@@ -172,22 +173,21 @@ class Keeper:
 
     async def _persist(self, call: Call) -> Row:
         """Commits a call, and retries temporary failures with backoff for up to `RETRY_SECONDS`."""
-        deadline, pause = time.monotonic() + RETRY_SECONDS, 0.1
-        while True:
-            try:
-                return await self._store.call(call)
-            except (UnavailableError, InProgressError) as error:
-                if time.monotonic() >= deadline:
-                    raise
-                logger.warning("%s failed and will be retried: %s", call.function, error.__cause__ or error)
-            if self._ending:
-                self._tried.set()
-            await self._store.signal().wait(pause)
-            pause = min(pause * 2, 3)
+        outcome = outcome_name(self._ending.result, self._ending.is_free) if self._ending else "failed"
+        return await self._store.call(call, Wait(self._lease, outcome, RETRY_SECONDS, _may_succeed_later, self._sleep))
+
+    async def _sleep(self, seconds: float) -> None:
+        if self._ending:
+            self._tried.set()  # The client does not wait for the database.
+        await self._store.signal().wait(seconds)
 
     def await_at_exit(self, deadline: float) -> None:
         if not run(self._done.wait(max(deadline - time.monotonic(), 0))):
             self._lease.warn("the process exited before the outcome was recorded")
+
+
+def _may_succeed_later(error: Exception) -> bool:
+    return is_temporary(error) or isinstance(error, InProgressError)
 
 
 @atexit.register

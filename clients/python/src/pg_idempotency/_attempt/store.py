@@ -11,6 +11,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, TypeVar
 
+from .._core.retry import Wait, retrying
 from .._database.statements import Call, Row
 from .._support.blocking import run
 from ..errors import UnavailableError, classify, is_lost, translated
@@ -23,6 +24,11 @@ _tasks: set[asyncio.Task[Any]] = set()
 def is_temporary(error: BaseException) -> bool:
     # asyncpg does not wrap the errors of its socket.
     return isinstance(error, OSError) or is_lost(error) or isinstance(classify(error), UnavailableError)
+
+
+def _is_failure_of_database(error: Exception) -> bool:
+    """Whether the error is temporary, and not that of a busy pool."""
+    return is_temporary(error) and not isinstance(error, UnavailableError)
 
 
 def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -69,21 +75,23 @@ class LoopSignal(Signal):
 
 
 class Store(ABC):
-    async def call(self, call: Call) -> Row:
-        """Commits one call, with one retry after a temporary failure. The call's fencing token makes that safe."""
-        cause: Exception | None = None
-        for _ in range(2):
+    async def call(self, call: Call, wait: Wait | None = None) -> Row:
+        """Commits one call. After a temporary failure, retries it once, and then for as long as `wait` allows."""
+
+        async def send(failure: Exception | None) -> Row:
             try:
                 with translated(call.schema, call.function):
                     return await self._execute(call)
             except UnavailableError as busy:  # No connection became free.
-                # The cause tells the caller that the first try may have committed.
-                raise busy from cause or busy.__cause__
-            except Exception as error:
-                if not is_temporary(error):
-                    raise
-                cause = error
-        raise UnavailableError("the database could not complete the request; retry with the same key") from cause
+                # The cause tells the caller that an earlier try may have committed.
+                raise busy from failure or busy.__cause__
+
+        try:
+            return await retrying(send, _is_failure_of_database, wait)
+        except Exception as error:
+            if not _is_failure_of_database(error):
+                raise
+            raise UnavailableError("the database could not complete the request; retry with the same key") from error
 
     @abstractmethod
     async def _execute(self, call: Call) -> Row: ...

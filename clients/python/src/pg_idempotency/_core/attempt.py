@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, TypeVar, cast
 
-from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, driver
+from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Driver, SqlAlchemy, driver
+from .._database.reconnect import Reconnector
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
 from .._support.blocking import resolved, run
 from .._support.log import best_effort
@@ -24,9 +25,11 @@ from ..errors import (
     with_entry,
 )
 from .callbacks import check_callback, check_result, require_synchronous
+from .connection import RetryingConnection
 from .guard.callback import guarded
 from .ids import check_id
 from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
+from .retry import outcome_name, retrying
 
 C = TypeVar("C")
 _TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
@@ -93,10 +96,13 @@ def attempt(
     transaction. With Django's ATOMIC_REQUESTS, decorate the view with `transaction.non_atomic_requests`.
 
     Raises `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling
-    `fn`. If a SQLAlchemy or Django connection is lost during the call, the attempt is completed on a new one, unless
-    `fn` has left a transaction open. `record` then runs without the old connection's session settings, perhaps for the
-    second time, so it must load the objects that it changes. If that fails, or the response is not JSON,
-    `ResponseNotStoredError` has the provider's `response`.
+    `fn`.
+
+    If a SQLAlchemy or Django connection is lost, the outcome is stored on a new one, unless `fn` has left a transaction
+    open. After `fn` has returned or raised `NotPerformedError`, this waits for an unavailable database for one lease,
+    but at most 30 seconds. `record` then runs without the old connection's session settings. If the connection is lost
+    after `record` has started, there is no wait, and `record` may run again, so it must load the objects that it
+    changes. If storing fails, or the response is not JSON, `ResponseNotStoredError` has the provider's `response`.
 
     If the contract has `reconcile` set to false, an unknown outcome still raises `OutcomeUnknownError`, until the purge
     removes the key. A repeated run's refusal is stored with either setting.
@@ -118,7 +124,9 @@ def attempt(
     try:
         with _renewing(steps, current):
             steps.result = Result.of(check_result(fn(current)))
-        return run(steps.finish(store if record else None))
+        if not record or steps.result.refused:
+            return run(steps.finish())
+        return run(steps.finish_with_record(run(steps.prepare_record()), store))
     except BaseException as error:
         run(steps.give_up(error))
         steps.explain(error)
@@ -128,13 +136,17 @@ def attempt(
 class Run:
     """The steps of both versions of attempt(). With a synchronous connection, they never suspend.
 
-    Call `begin`. If it returns an `Attempt`, call `renew` until the callback ends, and then `finish` or `give_up`.
+    Call `begin`. If it returns an `Attempt`, call `renew` until the callback ends. Then call `finish`, or
+    `prepare_record` and `finish_with_record`. After any error, call `give_up`.
     """
 
     def __init__(self, database: Driver | AsyncDriver, lease: Lease) -> None:
         self.database, self.lease = database, lease
         self.result: Result | None = None
         """Set this to what the callback has returned."""
+        self._reconnector = Reconnector(database)
+        self._completion = RetryingConnection(database, may_retry=False)
+        """Stores `result`. Whether it may retry is known only when the callback has returned."""
 
     async def send(self, call: Call) -> Row:
         return cast(Row, await resolved(self.database.commit(call)))
@@ -179,38 +191,80 @@ class Run:
     async def _release_on_new_connection(self) -> None:
         """Releases the key of a run whose callback has not started, if the connection can be replaced."""
         with best_effort("reconnect"):
-            if not self._is_in_test and await self._reconnect():
-                await self.lease.release_unconfirmed(self.send)
-
-    async def _send_reconnecting(self, call: Call) -> Row:
-        """Like `send`, but tries once more if an ORM's connection is lost. The fencing token makes that safe."""
-        try:
-            return await self.send(call)
-        except Exception as error:
-            if self._is_in_test or not (is_lost(error) and await self._reconnect()):
-                raise
-        return await self.send(call)
+            if self._reconnector.is_orm and not self._is_in_test:
+                await self._reconnector.discard()
+                await self.lease.release_unconfirmed(RetryingConnection(self.database, may_retry=True).send)
 
     async def renew(self, current: Attempt) -> None:
         """Renews the lease once, unless its connection is in a transaction, where the renewal would not commit."""
         with best_effort("renew a lease"), self.database.background() as background:
             if not background.in_transaction():
-                current.lease_lost = (await resolved(background.commit(self.lease.renew())))[0] != "acquired"
+                # The lease survives one failure, but Django's pool would give each renewal another lost connection.
+                connection = RetryingConnection(background, may_retry=bool(Reconnector(background).django_pool))
+                current.lease_lost = (await connection.send(self.lease.renew()))[0] != "acquired"
 
-    async def finish(self, record: Callable[[Any], Awaitable[object]] | None) -> Outcome:
-        """Stores `result` and commits. `record` runs in the same transaction, except for a refusal."""
+    async def finish(self) -> Outcome:
+        """Stores `result` and commits."""
+        call = self._start_completion()
+        await self._reject_transient_status()
+        state, replayed, *stored = await self._completion.send(call)
+        await self._end_transaction("commit")
+        # If only the confirmation of a try was lost, its retry is no replay for the caller.
+        return Outcome.of((state, replayed and not self._completion.has_retried, *stored))
+
+    async def prepare_record(self) -> Call:
+        """Waits until `record` can start on a live connection. Returns the call that stores `result`."""
+        call = self._start_completion()
+        await self._completion.probe()
+        await self._reject_transient_status()
+        return call
+
+    async def finish_with_record(self, call: Call, record: Callable[[Any], Awaitable[object]]) -> Outcome:
+        """Runs `record` and stores `result` in one transaction.
+
+        A second run of `record` can repeat its changes to objects in memory. So this neither waits nor repairs a pool,
+        and retries only if the connection has not been replaced already.
+        """
         assert self.result
-        row = await self._complete(self.result, None if self.result.refused else record)
+        database, response = self.database, self.result.response
+        may_retry = self._completion.may_retry and not self._completion.has_retried
+
+        async def record_and_store() -> Row:
+            with guarded(database, is_record=True):
+                check_result(await record(response))
+            return cast(Row, await resolved(database.call(call)))
+
+        async def step(failure: Exception | None) -> Row:
+            if failure:
+                await self._reconnector.discard()
+            async with self._transaction():
+                if not failure:
+                    return await record_and_store()
+                # The retry stores the result first, because `replayed` shows whether the first try committed.
+                state, has_committed, *stored = await resolved(database.call(call))
+                if not has_committed:
+                    # If `record` aborts or rolls back the transaction, this fails or stores the result again.
+                    await record_and_store()
+                return state, False, *stored
+
+        row = await retrying(step, lambda error: may_retry and is_lost(error))
         await self._end_transaction("commit")
         return Outcome.of(row)
 
     async def give_up(self, error: BaseException) -> None:
         """Rolls back, and ends the run without a result. Only the callback's `NotPerformedError` frees the key."""
-        with best_effort("roll back after a failed attempt"):
-            await self._end_transaction("rollback")
+        note = type(error).__name__  # The message may contain request data.
+        if self._completion.outage:  # Another try would prolong a wait that has expired or was interrupted.
+            return self.lease.warn(f"the outcome could not be recorded ({note})")
         is_free = isinstance(error, NotPerformedError) and self.result is None
-        # The note omits the message, which may contain request data.
-        await self.lease.give_up(self._send_reconnecting, type(error).__name__, is_free=is_free)
+        connection = RetryingConnection(self.database, may_retry=not self._is_in_test)
+        with best_effort("roll back after a failed attempt"):
+            if is_free and not self._reconnector.in_transaction():
+                connection.wait_to_store(self.lease, outcome_name(None, is_free))
+            await self._end_transaction("rollback")
+        await self.lease.give_up(connection.send, note, is_free=is_free)
+        if connection.interruption:  # The lease only logs its errors.
+            raise connection.interruption
 
     def explain(self, error: BaseException) -> None:
         """Raises another error if this one would not tell the caller that the provider may have acted."""
@@ -220,7 +274,7 @@ class Run:
         if self.result is None:
             if is_misleading:
                 raised = ResponseNotStoredError("the provider may have been called, but the result was not stored")
-        elif is_lost(error):
+        elif is_lost(error) or error is self._completion.outage:
             raised = ResponseNotStoredError(_LOST)
         elif is_misleading:
             raised = ResponseNotStoredError(_CALLED)
@@ -235,43 +289,26 @@ class Run:
         """Calls "commit" or "rollback" if the callback has left a transaction open, for example by a lazy load."""
         # After a rejected commit(), a SQLAlchemy connection reports no transaction, but still needs a rollback.
         may_be_inactive = method == "rollback" and isinstance(self.database, SqlAlchemy | AsyncSqlAlchemy)
-        if (may_be_inactive or self.database.in_transaction()) and not self._is_in_test:
+        if (may_be_inactive or self._reconnector.in_transaction()) and not self._is_in_test:
             await resolved(getattr(self.database.connection, method)())
 
-    async def _complete(self, result: Result, record: Callable[[Any], Awaitable[object]] | None) -> Row:
-        """Runs `record` and stores the result in one transaction.
-
-        If an ORM's connection is lost, retries once, unless the callback has left a transaction open.
-        """
-        database = self.database
+    def _start_completion(self) -> Call:
+        """Starts the period in which statements wait for the database. Returns the call that stores `result`."""
+        assert self.result
         try:
-            call = self.lease.finish(result)
+            call = self.lease.finish(self.result)
         except (TypeError, ValueError, RecursionError) as error:
             raise ResponseNotStoredError(f"{_CALLED}: {error}; return plain JSON values from the callback") from error
         # A new connection would complete the attempt without the writes of a transaction that the callback left open.
-        may_retry = not database.in_transaction()
-        try:
-            # Completing the attempt would raise the same error, but with an entry in the server's log.
-            if await self.lease.fail_if_transient(self.send, result.http_status):
-                raise TransientStatusError(f"a response with status {result.http_status} is not final")
-            if not record:
-                return await self.send(call)
-            async with self._transaction():
-                with guarded(database, is_record=True):
-                    check_result(await record(result.response))
-                return cast(Row, await resolved(database.call(call)))
-        except Exception as error:
-            if not (may_retry and is_lost(error) and await self._reconnect()):
-                raise
-        async with self._transaction():
-            # The retry stores the result first, because its column `replayed` shows whether the first try committed.
-            state, has_committed, *stored = await resolved(database.call(call))
-            if record and not has_committed:  # Otherwise, only the confirmation of COMMIT was lost.
-                with guarded(database, is_record=True):
-                    check_result(await record(result.response))
-                # If `record` has aborted or rolled back the transaction, this fails or stores the result again.
-                await resolved(database.call(call))
-            return state, False, *stored
+        self._completion = RetryingConnection(self.database, may_retry=not self._reconnector.in_transaction())
+        self._completion.wait_to_store(self.lease, outcome_name(self.result, is_free=False))
+        return call
+
+    async def _reject_transient_status(self) -> None:
+        """Completing the attempt would raise the same error, but with an entry in the server's log."""
+        assert self.result
+        if await self.lease.fail_if_transient(self._completion.send, self.result.http_status):
+            raise TransientStatusError(f"a response with status {self.result.http_status} is not final")
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[None]:
@@ -281,14 +318,6 @@ class Run:
         else:
             async with self.database.transaction():
                 yield
-
-    async def _reconnect(self) -> bool:
-        """Makes the ORM reconnect for its next statement. Returns False for a plain driver, which cannot."""
-        if isinstance(self.database, Django):
-            self.database.connection.close()
-        elif isinstance(self.database, SqlAlchemy | AsyncSqlAlchemy):
-            await resolved(self.database.connection.rollback())
-        return isinstance(self.database, Django | SqlAlchemy | AsyncSqlAlchemy)
 
 
 @contextmanager

@@ -43,7 +43,7 @@ class Lease:
         self.token = "?::text::uuid", str(uuid4())
         # The lease survives one failed renewal.
         self.renewal_interval = seconds / 3
-        self.may_have_acted = self._has_warned = self._is_unknown = False
+        self.may_have_acted = self._has_warned = self._has_waited = self._is_unknown = False
         self._is_database_current: bool | None = None
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
@@ -175,6 +175,13 @@ class Lease:
             self._has_warned, key = True, self.key
             line = fields(operation=key.operation, scope=key.scope, key=key.key, reason=reason)
             logger.warning("idempotency key has no outcome: %s", line)
+
+    def warn_waiting(self, outcome: str) -> None:
+        """Logs the outcome once, so that an operator can reconcile the attempt if the process dies while it waits."""
+        if not self._has_waited:
+            self._has_waited, key = True, self.key
+            line = fields(operation=key.operation, scope=key.scope, key=key.key, outcome=outcome)
+            logger.warning("waiting for the database to store an outcome: %s", line)
 
     def warn_unrecorded(self, note: str) -> None:
         """Logs that the outcome could not be written. Call it in an `except` block, for the traceback."""
