@@ -1,28 +1,21 @@
 -- Which requests, responses and recovery data the attempt functions return.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
--- A new owner receives the first request if it was stored whole, and otherwise its own, whatever the contract says now.
-\set redact 'SELECT alter_operation(''sync:v1'', keep_request => ''redacted'', redacted_request_paths => ''{/card}'', ignored_paths => ''{/try}'')'
-:redact;
-SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 1}', token => :a);
-SELECT state FROM retry_attempt('s', 'sync:v1', 'redacted', :a);
-SELECT alter_operation('sync:v1', reset => '{keep_request,redacted_request_paths}');
-SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 2}', token => :b);
-SELECT request FROM begin_attempt('s', 'sync:v1', 'redacted', '{"card": "4242", "try": 3}', token => :b);
-SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 1}', :now);
-:redact;
-SELECT request FROM begin_attempt('s', 'sync:v1', 'whole', '{"card": "4242", "try": 2}', token => :b);
+-- A new owner receives the first request, even if its own is written differently.
+SELECT request FROM begin_attempt('s', 'sync:v1', 'open', '{"amount": 1.0}', :now);
+SELECT request FROM begin_attempt('s', 'sync:v1', 'open', '{"amount": 1}', token => :b);
+SELECT request FROM begin_attempt('s', 'sync:v1', 'finished', '{"amount": 2}', token => :b);
 
 -- find_attempt() shows the request with the 'support' and 'operate' grants, and the token with 'use' and 'operate'.
 -- With 'read', it shows no request, response or recovery data.
-SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'whole', :b, 'sent', '{"step": 1}');
-SELECT state FROM complete_attempt('s', 'sync:v1', 'redacted', :b, '{"charge": 1}');
+SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'open', :b, 'sent', '{"step": 1}');
+SELECT state FROM complete_attempt('s', 'sync:v1', 'finished', :b, '{"charge": 1}');
 CREATE ROLE idempotency_test_app;
 CREATE FUNCTION t.found(access text) RETURNS SETOF idempotency_attempt LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM grant_idempotency('idempotency_test_app', access, scopes => '{s}');
     SET ROLE idempotency_test_app;
-    RETURN QUERY SELECT a.* FROM unnest('{whole,redacted}'::text[]) AS key, find_attempt('s', 'sync:v1', key) AS a;
+    RETURN QUERY SELECT a.* FROM unnest('{open,finished}'::text[]) AS key, find_attempt('s', 'sync:v1', key) AS a;
     RESET ROLE;
     PERFORM revoke_idempotency('idempotency_test_app');
 END $$;

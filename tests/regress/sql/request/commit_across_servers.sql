@@ -17,8 +17,9 @@ CREATE VIEW outcome AS
     SELECT (SELECT count(*) FROM transfer) AS transfers, (SELECT count(*) FROM idempotency_record) AS records;
 
 -- Most cases use a new session, because the order of the commit callbacks matters: postgres_fdw registers its callback
--- at first use, and this library at load time, which is here the start of the session.
-ALTER DATABASE :"DBNAME" SET session_preload_libraries = 'idempotency';
+-- at first use, and this library at load time, which is here the start of the session. The SQL edition has no library.
+SELECT CASE WHEN probin IS NULL THEN 'DEFAULT' ELSE 'idempotency' END AS library FROM pg_proc WHERE proname = 'debit_once' \gset
+ALTER DATABASE :"DBNAME" SET session_preload_libraries = :library;
 \c -
 \set VERBOSITY terse
 -- The remote write follows the reservation.

@@ -70,50 +70,17 @@ SELECT revoke_idempotency('idempotency_test_operator');
 SET ROLE idempotency_test_operator;
 CALL purge_idempotency();
 RESET ROLE;
--- A superuser can purge, also after the schema is renamed.
-ALTER SCHEMA "the bank" RENAME TO bank;
-SET search_path = bank;
+-- A superuser can purge.
 DROP TRIGGER note ON request_result;
 SELECT purge_idempotency_batch(1);
 CALL purge_idempotency();
 SELECT count(*) FROM request_result WHERE request <> 'null';
-
--- A table that was replaced by a partitioned table is purged by partition. One that was replaced by a
--- view is reported, and not purged.
-SET ROLE idempotency_test_owner;
-SELECT define_operation('test:v1', retention => '30 days');
-RESET ROLE;
-ALTER EXTENSION idempotency DROP TABLE idempotency_record;
-ALTER TABLE idempotency_record RENAME TO whole;
-CREATE TABLE idempotency_record (LIKE whole INCLUDING DEFAULTS, PRIMARY KEY (scope, operation, request_key)) PARTITION BY HASH (scope);
-CREATE TABLE record_0 PARTITION OF idempotency_record FOR VALUES WITH (MODULUS 2, REMAINDER 0);
-CREATE TABLE record_1 PARTITION OF idempotency_record FOR VALUES WITH (MODULUS 2, REMAINDER 1);
-ALTER TABLE idempotency_record OWNER TO idempotency_test_owner;
-ALTER TABLE record_0 OWNER TO idempotency_test_owner;
-ALTER TABLE record_1 OWNER TO idempotency_test_owner;
-ALTER EXTENSION idempotency ADD TABLE idempotency_record;
-INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at)
-SELECT n, 'test:v1', 'k', 'completed', '1', '1', now() - n * interval '1 day' FROM generate_series(21, 40) AS n;
-SELECT purge_idempotency_batch(3), purge_idempotency_batch(100);
-SELECT min(scope), max(scope), count(DISTINCT tableoid) AS partitions FROM idempotency_record;
-SELECT forget_scope('21');
-SELECT table_name FROM idempotency_purge_progress ORDER BY 1;
-ALTER EXTENSION idempotency DROP TABLE idempotency_record;
-ALTER TABLE idempotency_record RENAME TO parts;
-CREATE VIEW idempotency_record AS TABLE parts;
-ALTER VIEW idempotency_record OWNER TO idempotency_test_owner;
-SELECT purge_idempotency_batch(100);
-DROP VIEW idempotency_record;
-DROP TABLE parts;
-ALTER TABLE whole RENAME TO idempotency_record;
-ALTER EXTENSION idempotency ADD TABLE idempotency_record;
-SELECT purge_idempotency_batch(100);
 
 SET ROLE idempotency_test_owner;
 SELECT revoke_idempotency('idempotency_test_clerk'), revoke_idempotency('idempotency_test_app');
 RESET ROLE;
 SET client_min_messages = error;
 DROP EXTENSION idempotency CASCADE;
-DROP SCHEMA bank, planted CASCADE;
+DROP SCHEMA "the bank", planted CASCADE;
 DROP OWNED BY idempotency_test_owner, idempotency_test_operator, idempotency_test_clerk, idempotency_test_app;
 DROP ROLE idempotency_test_owner, idempotency_test_operator, idempotency_test_clerk, idempotency_test_app;

@@ -106,7 +106,7 @@ BEGIN
 END $$;
 BEGIN;
 SELECT state FROM reserve_request('s', 'lease:v1', 'leased', '{}');
-UPDATE idempotency_record SET attempt = 1, lease_until = '2026-01-01' WHERE request_key = 'leased';
+UPDATE idempotency_record SET lease_until = '2026-01-01' WHERE request_key = 'leased';
 SELECT * FROM t.leased();
 SELECT state, length(response::text) FROM complete_request('s', 'lease:v1', 'leased', jsonb_build_object('filler', repeat('x', 4000)));
 SELECT * FROM t.leased();
