@@ -9,7 +9,7 @@ LEVELS=(off local remote_write on remote_apply)
 statement() {
     local pay="'s', 'pay:v1', '$2'" mail="'s', 'mail:v1', '$2'" token="md5('$2')::uuid"
     case $1 in
-    begin_payment) say "SELECT FROM begin_attempt($pay, '1', '1 hour', $token)" ;;
+    begin_payment | begin_again_payment) say "SELECT FROM begin_attempt($pay, '1', '1 hour', $token)" ;;
     checkpoint_payment) say "SELECT FROM checkpoint_attempt($pay, $token, 'sent')" ;;
     complete_payment) say "SELECT FROM complete_attempt($pay, $token, '1')" ;;
     abandon_payment) say "SELECT FROM abandon_request('s', 'pay:v1', 'abandoned $2')" ;;
@@ -40,12 +40,12 @@ COMMIT; SELECT pg_current_wal_flush_lsn() > :'lsn';
 SQL
 }
 for level in "${LEVELS[@]}"; do
-    for action in {begin,checkpoint,complete,abandon}_payment {begin,complete}_mail; do
+    for action in {begin,begin_again,checkpoint,complete,abandon}_payment {begin,complete}_mail; do
         check "$level: $action is flushed at commit" t "$(is_flushed "$level" "$(statement "$action" "$level")")"
     done
 done
 "$CLUSTER_BIN/pg_waldump" --path "$CLUSTER/data/pg_wal" --rmgr Transaction --start "$start_lsn" --end "$(flush_lsn)" >"$WORK/wal"
-check 'the WAL has the commits of 6 actions at 5 levels' 30 "$(matching -c COMMIT "$WORK/wal")"
+check 'the WAL has the commits of 7 actions at 5 levels' 35 "$(matching -c COMMIT "$WORK/wal")"
 check 'no commit has the flag that makes standbys fsync' '' "$(matching 'COMMIT.*; sync' "$WORK/wal")"
 
 # The server crashes after three more attempts have begun, followed by an ordinary transaction.
@@ -89,8 +89,11 @@ for level in "${LEVELS[@]}"; do
     for action in {begin,abandon}_payment {begin,complete}_mail; do
         check_waits "$level" "$action" "$(statement "$action" "standby $level")"
     done
-    check_waits "$level" 'a completion followed by SET LOCAL' \
-        "BEGIN; $(statement complete_payment "standby $level"); SET LOCAL synchronous_commit = $level; COMMIT"
+    # The SQL edition raises the setting during the call, so a later SET lowers it again.
+    if [ "$EDITION" = extension ]; then
+        check_waits "$level" 'a completion followed by SET LOCAL' \
+            "BEGIN; $(statement complete_payment "standby $level"); SET LOCAL synchronous_commit = $level; COMMIT"
+    fi
     check_waits "$level" 'PREPARE TRANSACTION' \
         "BEGIN; $(statement begin_payment "prepared $level"); PREPARE TRANSACTION '$level'"
 done

@@ -51,8 +51,11 @@ open_session -h "$STANDBY"
 check 'the open session uses direct access' "$response"$'\ndirect' "$(in_session "$retry; $access_path")"
 run -c 'ALTER TABLE request_result ADD COLUMN extra int DEFAULT 7'
 wait_for_standby
-check_match 'the session warns of the new column, and uses SPI' $'^WARNING: .*"extra".*\n[{]"balance": 900[}]\nspi$' \
-    "$(in_session "$retry; $access_path")"
+if [ "$EDITION" = extension ]; then
+    check_match 'the session warns of the new column, and uses SPI' $'^WARNING: .*"extra".*\n[{]"balance": 900[}]\nspi$' \
+        "$(in_session "$retry; $access_path")"
+fi
+check 'the session replays from the altered table' "$response" "$(in_session "$retry")"
 run -c 'ALTER TABLE request_result DROP COLUMN extra' -c 'VACUUM FULL request_result'
 # The message has credited 5, so this debit leaves 904.
 later_debit="SELECT debit_once(1, 'later', 1)"

@@ -3,13 +3,18 @@
 import os
 import re
 import shutil
+from collections.abc import Callable
 
 import pytest
-from harness.shell import ROOT, TARGET, lock, names
+from harness.shell import ROOT, TARGET, Shell, lock, names
 
 # These depend on version-specific code in the library.
 LIFE_ON_OLDEST_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
     purge_with_commit_timestamps replay_durability rows_that_move_during_a_wait""".split()
+# The scripts about durability and retention. The SQL edition lacks the subjects of replay_durability and
+# late_commits_after_a_wraparound, and large_table_maintenance installs both editions itself.
+LIFE_ON_SQL_EDITION = """attempts_commit_synchronously crash_under_load hot_standby purge_on_a_subscriber
+    purge_with_commit_timestamps winner_session_dies""".split()
 # The others run only if their language is already installed, or with CLIENTS=all.
 INSTALLED_CLIENTS = "broker c java node pgbouncer provider python rust schema_tools".split()
 CLIENT_SCRIPTS = {path.parent.name: path.read_text() for path in sorted(ROOT.glob("tests/clients/*/run"))}
@@ -34,7 +39,14 @@ HOSTED = list(marked(names("hosted", "*.sh"), oldest_version=["install", "fast_p
 def test_life(sh, start_server, name):
     # These scripts kill backends on purpose.
     start_server(tolerated="terminated by signal 9")
-    sh.run('bash "tests/life/$1.sh"', name)
+    sh.run('bash "tests/life/$1.sh"', name, EDITION="extension")
+
+
+@pytest.mark.hosted
+@pytest.mark.parametrize("name", [f"life/{name}" for name in LIFE_ON_SQL_EDITION])
+def test_life_on_sql_edition(sh: Shell, start_server: Callable[..., None], sql_edition_config: str, name: str) -> None:
+    start_server(pg_config=sql_edition_config, tolerated="terminated by signal 9")
+    sh.run('bash "tests/$1.sh"', name, EDITION="sql")
 
 
 @pytest.mark.hosted

@@ -108,9 +108,8 @@ def on_sql_edition():
 
 @pytest.mark.hosted
 @pytest.mark.parametrize("name", list(on_sql_edition()))
-def test_sql_edition(sh, start_server, pytestconfig, major, name):
-    sh.export(sh.once(f"hosted-{major}", ". tests/hosted/lib/installation.sh; declare -p INSTALLATION"))
-    start_server(pg_config=sh.env["INSTALLATION"], shared=True, template=True)
+def test_sql_edition(sh, start_server, pytestconfig, sql_edition_config, name):
+    start_server(pg_config=sql_edition_config, shared=True, template=True)
     has_passed, expected, actual = run_file(sh, *name.split("/", 1))
     if has_passed:
         return
