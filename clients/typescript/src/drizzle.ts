@@ -1,5 +1,5 @@
 import { sql } from 'drizzle-orm';
-import type { ClientBase, Pool } from 'pg';
+import type { ClientBase, Pool, PoolClient } from 'pg';
 import type { Row } from './database/columns.js';
 import { exclusive } from './database/concurrent-calls.js';
 import { guard, isPool, type Query } from './database/connection.js';
@@ -41,8 +41,12 @@ async function transact<Tx extends Executor, T>(
   pool?: Pool,
 ): Promise<T> {
   let shared: SharedTransaction | undefined;
+  // If BEGIN fails, Drizzle never releases its client, so each dead connection would shrink the pool permanently.
+  let release: PoolClient['release'] | undefined;
+  const observed = observeConnect(db, pool, (client) => (release = client.release.bind(client)));
   try {
-    const result = await db.transaction((tx) => {
+    const result = await observed.transaction((tx) => {
+      release = undefined;
       const session = sessionOf(tx);
       if (!session) return work(tx, (text, values) => execute(tx, text, values));
       // The callback gets its own session, whose queries fail after a rollback.
@@ -54,11 +58,30 @@ async function transact<Tx extends Executor, T>(
     return result;
   } catch (error) {
     shared?.close(false);
+    try {
+      release?.(/* destroy */ true);
+    } catch {
+      // The pool rejects a second release, which means that Drizzle has not leaked the client.
+    }
     throw error;
   }
 }
 
-const derive = <T extends object>(base: T, members: object): T => Object.assign(Object.create(base) as T, members);
+/** Defines the members, because an assignment could reach `base` through a proxy. */
+const derive = <T extends object>(base: T, members: object): T =>
+  Object.create(base, Object.getOwnPropertyDescriptors(members)) as T;
+
+/** Returns a view of `db` that reports each client that it takes from its pool. */
+function observeConnect<Db extends object>(db: Db, pool: Pool | undefined, onClient: (client: PoolClient) => void): Db {
+  const { session } = db as { session?: { client?: unknown } };
+  if (!pool || session?.client !== pool) return db;
+  const connect = async () => {
+    const client = await pool.connect();
+    onClient(client);
+    return client;
+  };
+  return derive(db, { session: derive(session, { client: derive(pool, { connect }) }) });
+}
 
 /** Returns the transaction's session if it uses node-postgres. Drizzle has no public way to its client. */
 function sessionOf(tx: object): { client: ClientBase } | undefined {
