@@ -1,8 +1,8 @@
 // One request's run: it begins the attempt, renews the lease and records the outcome.
-import { setTimeout as sleep } from 'node:timers/promises';
 import { track, untrack } from '../core/drain.js';
 import { Lease, LEASE_MS } from '../core/lease.js';
-import { BEGIN_WAIT_MS, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { BEGIN_WAIT_MS, type KnownOutcome, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { backoff, retry } from '../core/reconnect.js';
 import { Result } from '../core/result.js';
 import type { Row } from '../database/columns.js';
 import {
@@ -115,6 +115,7 @@ export class Claim {
   private withholdsRefusals = true;
   private isTimedOut = false;
   private rejection?: Error;
+  private knownOutcome?: KnownOutcome;
   private finished?: Promise<void>;
 
   constructor(
@@ -241,11 +242,15 @@ export class Claim {
   /** Chooses how the run ends: by storing the response, releasing the attempt, or giving up without a result. */
   private async decide(outcome: Captured | string, hasStopped: boolean): Promise<Ending> {
     const { replacedStatus } = this;
+    this.knownOutcome = 'failed';
     if (replacedStatus && !this.rejection)
       return () => this.giveUp(`status ${replacedStatus} after an unsettled run`, false);
     const mayRepeat = hasStopped && !this.isTimedOut;
     const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
-    if (this.isNotPerformed && !this.isTimedOut) return () => this.owner.release(note).then(() => 'freed');
+    if (this.isNotPerformed && !this.isTimedOut) {
+      this.knownOutcome = 'released';
+      return () => this.owner.release(note).then(() => 'freed');
+    }
     if (typeof outcome === 'string' || this.isNotPerformed || this.rejection) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
     if (ruleFor(status).attempt === 'unsettled') return () => this.giveUp(note, mayRepeat);
@@ -253,6 +258,7 @@ export class Claim {
     if (body && (await isFailure(this.options, { status, headers, body }, this.log).catch(() => true))) {
       return () => this.giveUp(`${note}, reported as a failure`, mayRepeat);
     }
+    this.knownOutcome = 'completed';
     return () =>
       this.store(outcome, mayRepeat).catch((error: unknown) => {
         if (isUnavailable(error)) throw error;
@@ -303,19 +309,19 @@ export class Claim {
   private persist(ending: Ending, log: Log, onEnd: (result?: RequestOutcome) => void): Promise<void> {
     const end = Math.max(this.deadline, performance.now() + this.lease.ms);
     const firstTry = new Promise<void>((resolve) => {
-      const retry = async (delayMs: number, isFirst: boolean): Promise<RequestOutcome | undefined> => {
-        try {
-          return await ending();
-        } catch (error) {
-          const isFinal = !isUnavailable(error) || performance.now() > end;
-          if (isFirst || isFinal) log(notRecorded(error));
-          if (isFinal) return undefined;
+      let isWaiting = false;
+      const mayRetry = (error: unknown) => {
+        if (!isUnavailable(error)) return false;
+        if (!isWaiting) {
+          isWaiting = true;
+          log(notRecorded(error));
+          if (this.knownOutcome) this.owner.warnOfWait(this.knownOutcome);
           resolve();
-          await sleep(delayMs, undefined, { ref: false });
-          return retry(Math.min(2 * delayMs, this.lease.intervalMs), false);
         }
+        return true;
       };
-      void retry(/* delayMs */ 50, /* isFirst */ true)
+      void retry(ending, mayRetry, backoff(end, this.lease.intervalMs), { keepsProcessAlive: false })
+        .catch((error: unknown) => void log(notRecorded(error)))
         .catch(() => undefined) // The application's log function has failed.
         .then((result) => {
           void this.lease.stop();

@@ -1,8 +1,7 @@
 // Work outside the database: calls to a provider.
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClientBase } from 'pg';
 import type { Row } from '../database/columns.js';
-import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
+import { type Database, type Driver, isCustomDriver, isInOpenTransaction, toDriver } from '../database/driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -13,9 +12,12 @@ import {
   WrongStateError,
 } from '../database/errors.js';
 import { checkName } from '../database/names.js';
+import { isOutage } from '../database/outage.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../database/statements.js';
+import { within } from '../support/timers.js';
 import { withEntry } from '../support/troubleshooting.js';
+import { ignore } from '../support/warnings.js';
 import { checkResult, rejectGenerator, runCallback } from './callback.js';
 import { track, untrack } from './drain.js';
 import { orFormer } from './former-request.js';
@@ -23,6 +25,7 @@ import { Lease, LEASE_MS } from './lease.js';
 import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
 import { type Options, RULES } from './options.js';
 import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Ownership } from './ownership.js';
+import { Reconnection } from './reconnect.js';
 import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
 /** The argument of the function that calls the provider. */
@@ -70,13 +73,16 @@ const BEGUN = OUTCOME.and({
   attempt: 'attempt',
   retry_after_ms: "1000 * pg_catalog.date_part('epoch', retry_after)",
 });
-/** The pauses before further tries to end an attempt. A pool may hold several connections that were closed. */
-const RECONNECT_DELAYS_MS = [0, 200];
+/** The time for marking the outcome as unknown after the wait for the database has expired. */
+const LAST_TRY_MS = 250;
 
 /**
  * Commits an attempt, calls the provider through `fn`, and stores its result, a JSON value or a `Result`. An error from
  * `fn` is thrown again and leaves the outcome unknown, unless it is `NotPerformedError`. That includes the error
  * of an aborted call, so do not pass a request's `AbortSignal` to the provider if the call should finish.
+ *
+ * If the database is unavailable when `fn` has returned or thrown `NotPerformedError`, waits for it for one lease, but
+ * at most 30 seconds. There is no such wait on a single connection, or once `record` has started.
  *
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
  * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
@@ -102,6 +108,7 @@ export async function attempt<R, T, Tx = ClientBase>(
   const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
   const name = new Key(options.schema, checkName('scope', scope), operation, checkName('key', key));
   const owner = new Ownership(name, commit);
+  const reconnection = new Reconnection(driver, owner, leaseMs);
   track(owner);
   try {
     if (await isInOpenTransaction(database)) {
@@ -114,7 +121,7 @@ export async function attempt<R, T, Tx = ClientBase>(
       );
     }
     const row = await orFormer(request, (sent) =>
-      claim(driver, owner, owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)),
+      claim(driver, owner, reconnection, owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)),
     );
     if (isFinished(row)) {
       if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
@@ -136,14 +143,14 @@ export async function attempt<R, T, Tx = ClientBase>(
     });
     lease.start(/* keepsProcessAlive */ true);
     const call = async () => fn(current);
-    return await perform(database, owner, () => call().finally(() => lease.stop()), options);
+    return await perform(database, owner, reconnection, () => call().finally(() => lease.stop()), options);
   } finally {
     untrack(owner);
   }
 }
 
 /** Commits the call of `begin_attempt`, and reads the key's history. After an error, the key is released. */
-async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, begin: Call): Promise<Row> {
+async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, reconnection: Reconnection, begin: Call): Promise<Row> {
   let isAcquired = false;
   try {
     const row = await driver.transaction(async (_, query) => {
@@ -155,41 +162,42 @@ async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, begin: Call): Pro
     return row;
   } catch (error) {
     // COMMIT may have succeeded. The error cannot tell, because an ORM's errors for a lost connection have no SQLSTATE.
-    if (isAcquired) await releaseReconnecting(owner, () => owner.cancel('the callback did not start'));
+    if (isAcquired) await release(owner, reconnection, () => owner.cancel('the callback did not start'));
     throw error;
   }
 }
 
 /** Repeats a release that fails, because the attempt would otherwise become unknown although it had no effect. */
-async function releaseReconnecting(owner: Ownership, release: () => Promise<void>): Promise<void> {
-  for (let tries = 0; ; tries++) {
-    try {
-      return await release();
-    } catch (error) {
-      const isRejected = error instanceof StaleAttemptError || error instanceof WrongStateError;
-      if (isRejected || tries === RECONNECT_DELAYS_MS.length) return owner.warn(NOT_RECORDED);
-      await sleep(RECONNECT_DELAYS_MS[tries]);
-    }
-  }
+async function release(owner: Ownership, reconnection: Reconnection, send: () => Promise<void>): Promise<void> {
+  const mayRetry = (error: unknown) => !(error instanceof StaleAttemptError || error instanceof WrongStateError);
+  await reconnection.run('released', send, mayRetry).catch(() => owner.warn(NOT_RECORDED));
+}
+
+/** Ends a run that may have acted. If that fails, the lease expires, which is safe. */
+async function fail(owner: Ownership, reconnection: Reconnection, note: string, reason: string): Promise<void> {
+  const failing = owner.fail(note, reason).then(() => true, ignore);
+  const isRecorded = await (reconnection.hasExpired ? within(LAST_TRY_MS, failing) : failing);
+  if (!isRecorded) owner.warn(NOT_RECORDED);
 }
 
 /** Calls the provider, and ends the attempt with its result or its failure. */
 async function perform<T, Tx>(
   database: Database<Tx>,
   owner: Ownership,
+  reconnection: Reconnection,
   call: () => Promise<T | Result<T>>,
   options: AttemptOptions<T, Tx>,
 ): Promise<Outcome<T>> {
   let result: Result<T> | undefined;
   try {
     result = toResult<T>(checkResult('provider', await call()));
-    return await complete(database, owner, result, options);
+    return await complete(database, owner, reconnection, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.
     const note = error instanceof Error ? error.name : 'Error';
     const reason = result ? 'the result was not stored' : 'the callback failed';
-    if (error instanceof NotPerformedError && !result) await releaseReconnecting(owner, () => owner.release(note));
-    else await owner.fail(note, reason).catch(() => owner.warn(NOT_RECORDED)); // The lease then expires, which is safe.
+    if (error instanceof NotPerformedError && !result) await release(owner, reconnection, () => owner.release(note));
+    else await fail(owner, reconnection, note, reason);
     // After a provider call, a 4xx response would tell the client that nothing has happened.
     const status = classify(error)?.httpStatus ?? 500;
     const happened = result ? 'was called' : 'may have been called';
@@ -208,6 +216,7 @@ const notStored = (what: string, cause: unknown) => new ResponseNotStoredError(`
 async function complete<T, Tx>(
   database: Database<Tx>,
   owner: Ownership,
+  reconnection: Reconnection,
   result: Result<T>,
   { record, leaseMs = LEASE_MS }: AttemptOptions<T, Tx>,
 ): Promise<Outcome<T>> {
@@ -219,32 +228,37 @@ async function complete<T, Tx>(
       throw notStored('was called, but its response is not a JSON value; return only the members to store', cause);
     }
   };
-  for (let tries = 0; ; tries++) {
-    let recordError: unknown;
-    try {
-      if (await owner.failIfTransient(result.httpStatus)) {
-        throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
-      }
-      return await toDriver(database).transaction(async (tx, query) => {
-        // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
-        const hasEnded = tries > 0 && isFinished(await renewal.run(query));
-        try {
-          if (record && !result.refused && !hasEnded) {
-            await runCallback(database, 'record', () => record(tx, result.response));
-          }
-        } catch (error) {
-          throw (recordError = error);
-        }
-        return { ...toOutcome<T>(await finish().run(query)), replayed: false };
-      });
-    } catch (error) {
-      // An ORM reports a lost connection with errors of its own, which have no SQLSTATE.
-      const isFromDriver = error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError);
-      if (!isFromDriver && !isConnectionError(error)) throw error;
-      if (tries === RECONNECT_DELAYS_MS.length) {
-        throw notStored('was called, but repeated tries to store its response failed', error);
-      }
-      await sleep(RECONNECT_DELAYS_MS[tries]);
+  const mustRecord = record && !result.refused;
+  let hasRecordStarted = false;
+  let recordError: unknown;
+  async function store(): Promise<Outcome<T>> {
+    if (await owner.failIfTransient(result.httpStatus)) {
+      throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
     }
+    // `record` must not start on a dead connection. BEGIN finds one, but Knex calls its callback even if BEGIN fails.
+    if (mustRecord && !hasRecordStarted && isCustomDriver(database)) await reconnection.probe();
+    return toDriver(database).transaction(async (tx, query) => {
+      // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
+      const hasEnded = hasRecordStarted && isFinished(await renewal.run(query));
+      try {
+        if (mustRecord && !hasEnded) {
+          hasRecordStarted = true;
+          await runCallback(database, 'record', () => record(tx, result.response));
+        }
+      } catch (error) {
+        throw (recordError = error);
+      }
+      return { ...toOutcome<T>(await finish().run(query)), replayed: false };
+    });
+  }
+  // An ORM reports a lost connection with errors of its own, which have no SQLSTATE.
+  const isLost = (error: unknown) =>
+    isConnectionError(error) || (error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError));
+  try {
+    // A second run of `record` can store a change to a loaded object twice, so the wait must not cause one.
+    return await reconnection.run(result.refused ? 'refused' : 'completed', store, isLost, () => !hasRecordStarted);
+  } catch (error) {
+    if (!isLost(error) && (hasRecordStarted || !isOutage(error))) throw error;
+    throw notStored('was called, but repeated tries to store its response failed', error);
   }
 }

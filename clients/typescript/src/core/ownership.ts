@@ -10,6 +10,9 @@ import { type Log, warnOfKey } from '../support/warnings.js';
 /** Runs a statement and commits it. */
 export type Commit = (statement: Call) => Promise<Row>;
 
+/** What a worker knows, and has yet to store. */
+export type KnownOutcome = 'completed' | 'refused' | 'released' | 'failed';
+
 /** How long a duplicate waits for a statement of the current worker. Giving up writes an error to the server's log. */
 export const BEGIN_WAIT_MS = 100;
 export const NOT_RECORDED = 'the outcome could not be recorded';
@@ -128,6 +131,11 @@ export class Ownership {
     if (this.hasWarned) return;
     this.hasWarned = true;
     warnOfKey('idempotency key has no outcome', this.key, { reason }, this.log);
+  }
+
+  /** Logs the outcome, from which an operator can reconcile the attempt if the process stops during the wait. */
+  warnOfWait(outcome: KnownOutcome): void {
+    warnOfKey('waiting for the database to store an outcome', this.key, { outcome }, this.log);
   }
 
   /** Runs a call of a function of 0.6.0, or returns undefined on an older database. */

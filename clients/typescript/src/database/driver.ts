@@ -1,5 +1,6 @@
 // The driver interface, and its implementation for node-postgres.
 import type { ClientBase, Pool } from 'pg';
+import { warnOnce } from '../support/warnings.js';
 import type { Step, StepResult } from './batch.js';
 import { column, type Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
@@ -13,8 +14,9 @@ import {
   probeTransaction,
   type Query,
 } from './connection.js';
+import { isQueryTimeout } from './outage.js';
 import { isPrisma, type PrismaClientLike, prismaTransaction } from './prisma.js';
-import { callbackTransaction, supervise } from './shared-transaction/callback.js';
+import { callbackTransaction, driverPools, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
 import { abortedLate } from './shared-transaction/rejection-errors.js';
 import type { SharedTransaction } from './shared-transaction/transaction.js';
@@ -40,6 +42,10 @@ type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise
 export const isNodePostgres = (database: unknown): database is Pool | ClientBase =>
   !isPrisma(database) && (isPool(database) || hasMember(database, 'query')) && !hasMember(database, 'transaction');
 
+/** Whether the package does not know how this object begins a transaction. */
+export const isCustomDriver = (database: object): boolean =>
+  !isNodePostgres(database) && !isPrisma(database) && !driverPools.has(database);
+
 /** Adapts any supported database object to `Driver`. Throws `TypeError` for anything else. */
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   // A subclass of Prisma's client can be a Driver. The member for a model named Transaction is not a function.
@@ -57,6 +63,11 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   );
 }
 
+const QUERY_TIMEOUT =
+  "node-postgres's query_timeout expired in an ORM's transaction; if its ROLLBACK expires too, the pool reuses the open " +
+  'transaction, which can record a message without its work; remove query_timeout, or set a shorter statement_timeout ' +
+  '(docs/typescript.md#other-database-libraries)';
+
 /**
  * Wraps a presumed driver, to reject it unless it calls `work` with a query function. The clients of Kysely, Prisma 8
  * and other ORMs also have a method named `transaction`.
@@ -64,13 +75,18 @@ export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
 const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
   async transaction(work) {
     let hasRun = false;
-    const result = await driver.transaction(async (tx, query) => {
-      if (typeof query !== 'function') throw notDriver('passes no query function, and Prisma 8 is not supported');
-      hasRun = true;
-      return work(tx, query);
-    });
-    if (!hasRun) throw notDriver("returned without calling its argument, as Kysely's does");
-    return result;
+    try {
+      const result = await driver.transaction(async (tx, query) => {
+        if (typeof query !== 'function') throw notDriver('passes no query function, and Prisma 8 is not supported');
+        hasRun = true;
+        return work(tx, query);
+      });
+      if (!hasRun) throw notDriver("returned without calling its argument, as Kysely's does");
+      return result;
+    } catch (error) {
+      if (isQueryTimeout(error)) warnOnce(QUERY_TIMEOUT);
+      throw error;
+    }
   },
 });
 

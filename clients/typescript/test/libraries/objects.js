@@ -8,13 +8,14 @@ import { DataSource, EntitySchema } from 'typeorm';
 import { atEnd, newPool } from '../support/database.js';
 import { codeBlock, runCode } from '../support/manual.js';
 
-export async function openLibraries(connection) {
+/** `pgOptions` reach node-postgres under Kysely, Knex and TypeORM. */
+export async function openLibraries(connection, pgOptions = {}) {
   const { user: username, ...address } = connection;
   const plugins = [new CamelCasePlugin(), new ParseJSONResultsPlugin()];
-  const db = new Kysely({ dialect: new PostgresDialect({ pool: newPool(connection) }), plugins });
-  const sql = postgres(connection);
+  const db = new Kysely({ dialect: new PostgresDialect({ pool: newPool({ ...connection, ...pgOptions }) }), plugins });
+  const sql = postgres({ ...connection, backoff: 0 });
 
-  const knex = createKnex({ client: 'pg', connection: { ...connection }, log: { warn() {} } });
+  const knex = createKnex({ client: 'pg', connection: { ...connection, ...pgOptions }, log: { warn() {} } });
   class OrderModel extends Model {
     static tableName = 'orders';
   }
@@ -23,14 +24,23 @@ export async function openLibraries(connection) {
   const text = { type: String };
   const columns = { id: { type: Number, primary: true, generated: true }, customer: text, item: text };
   const entity = new EntitySchema({ name: 'orders', columns });
-  const dataSource = await new DataSource({ type: 'postgres', ...address, username, entities: [entity] }).initialize();
+  const dataSource = await new DataSource({
+    type: 'postgres',
+    ...address,
+    username,
+    entities: [entity],
+    extra: pgOptions,
+  }).initialize();
 
   const sequelize = new Sequelize({ ...address, username, dialect: 'postgres', logging: false });
   const Order = sequelize.define('orders', { customer: DataTypes.TEXT, item: DataTypes.TEXT }, { timestamps: false });
-  atEnd(() => Promise.all([sql.end(), knex.destroy(), dataSource.destroy(), sequelize.close()]));
+  let closed;
+  const close = () =>
+    (closed ??= Promise.all([db.destroy(), sql.end(), knex.destroy(), dataSource.destroy(), sequelize.close()]));
+  atEnd(close);
 
   const code = codeBlock('Other database libraries');
   const variables = { db, CompiledQuery, knex, dataSource, sequelize, QueryTypes, sql };
   const drivers = await runCode(`${code}return { ${code.match(/\w+Driver\b/g)} };`, variables);
-  return { drivers, models: { OrderModel, orderRepository: dataSource.getRepository(entity), Order } };
+  return { drivers, knex, close, models: { OrderModel, orderRepository: dataSource.getRepository(entity), Order } };
 }

@@ -1,0 +1,216 @@
+// When attempt() and routes wait for an unavailable database, and when they do not.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import pg from 'pg';
+import { attempt, drainAttempts, NotPerformedError, Result } from 'pg-idempotency';
+import { fromDrizzle } from 'pg-idempotency/drizzle';
+import { admin, count, insert, name, newPool, select, until } from '../support/database.js';
+import { close, hang, rejectWith, startOutageProxy } from '../support/outage.js';
+import { collectWarnings } from '../support/warnings.js';
+import { created, route } from './support.js';
+
+const NOT_STORED = { name: 'ResponseNotStoredError', response: 'paid' };
+/** With the dead connection, these outlast the retries that precede the wait. */
+const RESTART = [close, close];
+const waitLine = (operation, scope, outcome) =>
+  `waiting for the database to store an outcome: operation="${operation}" scope="${scope}" key="k" outcome="${outcome}"`;
+const notPerformed = () => Promise.reject(new NotPerformedError('rate limited'));
+
+async function setUp(t) {
+  const [proxy, scope, warnings] = [await startOutageProxy(), randomUUID(), collectWarnings(t)];
+  const pool = newPool(proxy.connection);
+  const find = (column) => select(`SELECT ${column} FROM idempotency.find_attempt($1, 'book:v1', 'k')`, scope);
+  return {
+    proxy,
+    scope,
+    warnings,
+    pool,
+    call: (fn, options, database = pool) => attempt(database, scope, 'book:v1', 'k', {}, fn, options),
+    state: () => find('state'),
+    transition: (name) => find(`idempotency.${name}(scope, operation, request_key, token, 'by the test')`),
+  };
+}
+
+for (const [outcome, provider, ifUnknown] of [
+  ['completed', () => 'paid', 'completed'],
+  ['refused', () => new Result('declined', { refused: true }), 'refused'],
+  ['released', notPerformed, 'unknown'],
+]) {
+  test(`the wait logs the key and the outcome ${outcome} once`, async (t) => {
+    const { proxy, scope, warnings, call, state } = await setUp(t);
+    await Promise.allSettled([call(() => (proxy.fail([...RESTART, close, close]), provider()))]);
+    assert.deepEqual([await state(), warnings], [outcome, [waitLine('book:v1', scope, outcome)]]);
+  });
+
+  test(`the outcome ${outcome} leaves an attempt ${ifUnknown} that has become unknown during the wait`, async (t) => {
+    const { proxy, warnings, call, state, transition } = await setUp(t);
+    const ended = Promise.allSettled([call(() => (proxy.stop(), provider()))]);
+    await Promise.race([ended, until(() => warnings.length)]);
+    await transition('mark_attempt_unknown');
+    await proxy.restore();
+    await ended;
+    assert.deepEqual([await state(), warnings.length], [ifUnknown, 1]);
+  });
+}
+
+test('a claim whose confirmation is lost in a restart is released', async (t) => {
+  const { proxy, pool, call, state } = await setUp(t);
+  pool.once('connect', (client) =>
+    client.connection.prependListener('commandComplete', ({ text }) => {
+      if (text !== 'COMMIT') return;
+      proxy.fail([...RESTART, close]);
+      client.connection.removeAllListeners('readyForQuery').stream.destroy();
+    }),
+  );
+  await assert.rejects(call(assert.fail), /Connection terminated/);
+  assert.equal(await state(), 'released');
+});
+
+test('there is no wait once record has started', async (t) => {
+  const { proxy, scope, warnings, call } = await setUp(t);
+  const record = t.mock.fn((tx) => (proxy.fail(RESTART), tx.query(insert(scope))));
+  await assert.rejects(
+    call(() => 'paid', { record }),
+    NOT_STORED,
+  );
+  assert.deepEqual([record.mock.callCount(), await count(scope), warnings], [1, 0, []]);
+});
+
+test('after the wait, record gets no second run', async (t) => {
+  const { proxy, scope, call, state } = await setUp(t);
+  const record = t.mock.fn((tx) => (proxy.fail(), tx.query(insert(scope))));
+  await assert.rejects(
+    call(() => (proxy.fail(RESTART), 'paid'), { record }),
+    NOT_STORED,
+  );
+  assert.deepEqual([record.mock.callCount(), await count(scope), await state()], [1, 0, 'unknown']);
+});
+
+test('after the wait, record can still choose its isolation level', async (t) => {
+  const { proxy, call, state } = await setUp(t);
+  const record = (tx) => tx.query('SET TRANSACTION ISOLATION LEVEL REPEATABLE READ');
+  await call(() => (proxy.fail(RESTART), 'paid'), { record });
+  assert.equal(await state(), 'completed');
+});
+
+for (const [leaseMs, limitMs] of [
+  [20_000, 20_000],
+  [3_600_000, 30_000],
+]) {
+  test(`with a lease of ${leaseMs} ms, the wait ends after ${limitMs} ms`, async (t) => {
+    const { proxy, call } = await setUp(t);
+    let now = 0;
+    t.mock.method(performance, 'now', () => now);
+    const closeAt = (ms) => (socket) => ((now = ms), close(socket));
+    const faults = [...RESTART, closeAt(limitMs - 5000), closeAt(limitMs)];
+    await assert.rejects(
+      call(() => (proxy.fail(faults), 'paid'), { leaseMs }),
+      NOT_STORED,
+    );
+    assert.equal(now, limitMs);
+  });
+}
+
+test('the wait ends although connecting hangs', async (t) => {
+  const { proxy, warnings, call } = await setUp(t);
+  let now = 0;
+  t.mock.method(performance, 'now', () => now);
+  const nearTheEnd = (socket) => ((now = 29_990), close(socket));
+  const pastTheEnd = (socket) => ((now = 30_000), hang(socket));
+  const faults = [close, nearTheEnd, pastTheEnd, ...Array(10).fill(hang)];
+  await assert.rejects(
+    call(() => (proxy.fail(faults), 'paid')),
+    NOT_STORED,
+  );
+  assert.equal(warnings.length, 1);
+});
+
+test('a stale token ends the wait, and record rolls back', async (t) => {
+  const { proxy, scope, call, transition } = await setUp(t);
+  const provider = () => transition('release_attempt').then(() => (proxy.fail(RESTART), 'paid'));
+  const record = t.mock.fn((tx) => tx.query(insert(scope)));
+  await assert.rejects(call(provider, { record }), { name: 'StaleAttemptError', response: 'paid' });
+  assert.deepEqual([record.mock.callCount(), await count(scope)], [1, 0]);
+});
+
+test('a missing grant fails without a wait', async (t) => {
+  const { warnings, call } = await setUp(t);
+  t.after(() => admin.query(`GRANT USAGE ON SCHEMA idempotency TO ${name}`));
+  const provider = () => admin.query(`REVOKE USAGE ON SCHEMA idempotency FROM ${name}`).then(() => 'paid');
+  await assert.rejects(call(provider), { code: '42501' });
+  assert.deepEqual(warnings, []);
+});
+
+test('a wrong password fails without a wait', async (t) => {
+  const { proxy, warnings, call } = await setUp(t);
+  await assert.rejects(
+    call(() => (proxy.fail(Array(5).fill(rejectWith('28P01'))), 'paid')),
+    NOT_STORED,
+  );
+  assert.deepEqual(warnings, []);
+});
+
+test('a failure with an unknown outcome does not wait', async (t) => {
+  const { proxy, warnings, call } = await setUp(t);
+  await assert.rejects(
+    call(() => (proxy.stop(), Promise.reject(new RangeError()))),
+    RangeError,
+  );
+  assert.deepEqual(warnings, []);
+});
+
+test('a busy pool starts no wait, and does not end one', async (t) => {
+  const [busy, lost] = ['timeout exceeded when trying to connect', 'Connection terminated unexpectedly'];
+  for (const [errors, expected] of [
+    [[busy, busy, busy], 'unknown'],
+    [[lost, lost, lost, busy], 'completed'],
+  ]) {
+    const { pool, call, state } = await setUp(t);
+    const connect = pool.connect.bind(pool);
+    const failing = () => (errors.length ? Promise.reject(new Error(errors.shift())) : connect());
+    await Promise.allSettled([call(() => ((pool.connect = failing), 'paid'))]);
+    assert.equal(await state(), expected);
+  }
+});
+
+for (const [kind, adapt] of Object.entries({ plain: (db) => db, Drizzle: (db) => fromDrizzle(drizzle(db)) })) {
+  test(`${kind}: a single connection fails without a wait, also in the callback's transaction`, async (t) => {
+    for (const [statement, provider, error] of [
+      ['SELECT', () => 'paid', NOT_STORED],
+      ['SELECT', notPerformed, NotPerformedError],
+      ['BEGIN', () => 'paid', NOT_STORED],
+    ]) {
+      await t.test(`${statement}, ${error.name}`, async (t) => {
+        const { proxy, warnings, call } = await setUp(t);
+        const client = new pg.Client(proxy.connection).on('error', () => {});
+        await client.connect();
+        await assert.rejects(
+          call(() => client.query(statement).then(proxy.stop).then(provider), {}, adapt(client)),
+          error,
+        );
+        assert.deepEqual(warnings, []);
+      });
+    }
+  });
+}
+
+for (const outcome of ['completed', 'released']) {
+  test(`a route responds during an outage, and its attempt is ${outcome} afterward`, async () => {
+    const proxy = await startOutageProxy();
+    function handler({ number, notPerformed }) {
+      if (number > 1) return created();
+      proxy.stop();
+      if (outcome === 'released') notPerformed();
+      return new Response('first', { status: outcome === 'released' ? 429 : 201 });
+    }
+    const { send, state, scope, logged } = route(handler, { pool: newPool(proxy.connection) });
+    assert.deepEqual([(await send()).body, await state()], ['first', 'in_progress']);
+    await proxy.restore();
+    proxy.fail([...RESTART, rejectWith('57P03')]);
+    assert.deepEqual([await drainAttempts(60_000), await state()], [0, outcome]);
+    assert.equal((await send()).body, outcome === 'released' ? 'done' : 'first');
+    assert.equal(logged.at(-1).message, waitLine('http:v1', scope, outcome));
+  });
+}

@@ -1,0 +1,75 @@
+// consume() with an ORM whose statements time out in node-postgres.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import pg from 'pg';
+import { consume } from 'pg-idempotency';
+import { fromDrizzle } from 'pg-idempotency/drizzle';
+import { admin, connection, count, insert, newPool } from '../support/database.js';
+import { assertWarning, collectWarnings } from '../support/warnings.js';
+import { openLibraries } from './objects.js';
+
+const LOCK = 'SELECT pg_advisory_xact_lock(1)';
+const { query } = pg.Client.prototype;
+
+const LIBRARIES = {
+  Knex: [({ knexDriver }) => knexDriver, (tx, text) => tx.raw(text)],
+  TypeORM: [({ typeormDriver }) => typeormDriver, (tx, text) => tx.query(text)],
+  Drizzle: [({ pool }) => fromDrizzle(drizzle(pool)), (tx, text) => tx.execute(text)],
+  'node-postgres': [({ pool }) => pool, (tx, text) => tx.query(text)],
+};
+
+async function open(t, choose) {
+  const options = { query_timeout: 600_000 };
+  const { drivers, close } = await openLibraries(connection, options);
+  const pool = newPool(options);
+  t.after(() => Promise.all([close(), pool.end()]));
+  return choose({ ...drivers, pool });
+}
+
+async function whileLocked(work) {
+  const holder = await admin.connect();
+  await holder.query(`BEGIN; ${LOCK}`);
+  await work().finally(() => holder.release(/* destroy */ true));
+}
+
+for (const [name, [choose, execute]] of Object.entries(LIBRARIES)) {
+  const warning = name === 'node-postgres' ? undefined : /remove query_timeout, or set a shorter statement_timeout/;
+
+  test(`${name}: query_timeout ends the call, with ${warning ? 'one' : 'no'} warning`, async (t) => {
+    const [databases, warnings] = [[await open(t, choose), await open(t, choose)], collectWarnings(t)];
+    await whileLocked(async () => {
+      // The timeout starts with the blocked statement, so that no earlier one can expire on a slow machine.
+      t.mock.method(pg.Client.prototype, 'query', function (statement, ...rest) {
+        if ((statement.text ?? statement) === LOCK) this.connectionParameters.query_timeout = 10;
+        return query.call(this, statement, ...rest);
+      });
+      for (const database of databases) {
+        const delivery = consume(database, 'jobs', randomUUID(), null, (tx) => execute(tx, LOCK));
+        await assert.rejects(delivery, (error) => /Query read timeout/.test((error.cause ?? error).message));
+      }
+    });
+    assertWarning(warnings, warning);
+  });
+
+  test(`${name}: after a shorter statement_timeout, the redelivery does the work`, async (t) => {
+    const [database, warnings, id] = [await open(t, choose), collectWarnings(t), randomUUID()];
+    const deliver = (work) => consume(database, 'jobs', id, null, work);
+    const blocked = (tx) => execute(tx, 'SET LOCAL statement_timeout = 200').then(() => execute(tx, LOCK));
+    await whileLocked(() => assert.rejects(deliver(blocked), (error) => (error.cause ?? error).code === '57014'));
+    assert.deepEqual([await deliver((tx) => execute(tx, insert(id))), await count(id), warnings], [true, 1, []]);
+  });
+}
+
+test("the manual's knexDriver records no message after BEGIN has failed", async (t) => {
+  const [database, id] = [await open(t, LIBRARIES.Knex[0]), randomUUID()];
+  const deliver = () => consume(database, 'jobs', id, null, (tx) => tx.raw(insert(id)));
+  // As after a timeout, the connection remains usable.
+  const { mock } = t.mock.method(pg.Client.prototype, 'query', function (statement, ...rest) {
+    return query.call(this, statement.text === 'BEGIN;' ? { text: "SELECT fail('57014')" } : statement, ...rest);
+  });
+  await assert.rejects(deliver(), { code: '57014' });
+  mock.restore();
+  assert.deepEqual([await deliver(), await count(id)], [true, 1]);
+});
