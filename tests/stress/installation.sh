@@ -24,6 +24,8 @@ small_disks() {
     export STRESS_DISKS=$folder
 }
 remove_disks() {
+    # The server is found through its data directory, so it must be stopped before that is unmounted.
+    cluster_stop
     umount -l "$1/data" "$1/wal" 2>/dev/null || true
     rm -rf "$1"
 }

@@ -59,3 +59,12 @@ def test_faults(sh, stress_program, own_installation, pytestconfig):
     with open(os.dup(1) if pytestconfig.option.capture == "no" else os.devnull, "w") as shown:
         sh.descriptors = [shown.fileno()]
         sh.run(code, "faults", *arguments, SHOWN=shown.fileno())
+
+
+@pytest.mark.stress
+def test_faulty_server_is_stopped(sh, own_installation):
+    """A server that remains would keep the output of 'make stress' open."""
+    code = '. tests/stress/installation.sh; start_faulty_server; head -n 1 "$CLUSTER/data/postmaster.pid"'
+    pid = int(sh.run(code).splitlines()[-1])
+    # The process may still be exiting, but it has removed this file. The path also reaches an unmounted directory.
+    assert not os.path.exists(f"/proc/{pid}/cwd/postmaster.pid")
