@@ -33,7 +33,8 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -73,7 +74,9 @@ BEGIN
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -121,6 +124,67 @@ SELECT set_config('idempotency_update.support',
  WHERE p.prosupport = to_regprocedure('@extschema@.idempotency_plan_call(internal)');
 
 -- Steps of the update from 0.11.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_installation_problems()
+RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH held AS MATERIALIZED (
+        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+    ), incomplete AS MATERIALIZED (
+        SELECT DISTINCT d.role, d.access
+          FROM (SELECT g.role::oid, l.access, l.privilege
+                  FROM @extschema@.idempotency_grant AS g
+                  JOIN @extschema@.idempotency_privilege() AS l ON l.access = g.access
+                -- Unlike an anti-join, EXCEPT never becomes a nested loop when the table has no statistics.
+                EXCEPT
+                SELECT h.grantee, l.access, l.privilege
+                  FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
+    )
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
+    SELECT 'idempotency_grant',
+           concat('the role lacks privileges that the grant gives',
+                  -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
+                  -- idempotency_sync_grants() would then remove this row, but leave the former owner without access.
+                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper)
+                                    AND r.oid NOT IN (SELECT h.grantee FROM held AS h))
+                       THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
+                            'idempotency_sync_grants()'
+                       END),
+           count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
+      FROM incomplete AS g
+      JOIN pg_roles AS r ON r.oid = g.role
+      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
+    HAVING count(*) > 0
+    UNION ALL
+    -- Without these triggers, open sessions keep their cached grants and contracts. R means ENABLE REPLICA.
+    SELECT c.relname::text, format('trigger "%s" is disabled', t.tgname), NULL,
+           format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I;', c.oid::regclass, t.tgname)
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+      JOIN pg_trigger AS t ON t.tgrelid = c.oid
+     WHERE e.extname = 'idempotency' AND t.tgenabled IN ('D', 'R')
+       AND t.tgname ~ '^idempotency_(grant|contract)_(changed|truncated|change_received)$'
+    UNION ALL
+    -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.
+    SELECT c.relname::text, 'pg_dump leaves its rows out', NULL,
+           -- The rows of a partitioned table are dumped with its partitions.
+           CASE WHEN c.relkind = 'r' THEN format(
+               'UPDATE pg_extension SET extconfig = array_append(extconfig, %L::regclass::oid), '
+               'extcondition = array_append(extcondition, '''') WHERE extname = ''idempotency'';', c.oid::regclass) END
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+     WHERE e.extname = 'idempotency'
+       AND c.relname = ANY (ARRAY[
+               'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
+               'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
+               'operation_contract'])
+       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')));
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
+    'Internal: missing privileges, disabled triggers, and tables whose rows are not dumped, for verify_idempotency()';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

@@ -118,23 +118,37 @@ BEGIN
     END IF;
 END $$;
 
--- The first paths at which two values differ, in the extension's order. It uses an explicit stack, because values
--- can be thousands of levels deep.
+-- The work of comparing an array's elements or an object's members with another's. The unit is the comparison of one
+-- byte, about 10 ns. Each child also becomes a row, which is joined and sorted.
+CREATE FUNCTION @extschema@.idempotency_comparison_work(container jsonb) RETURNS int8
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN pg_column_size(container)
+           + 200 * CASE jsonb_typeof(container) WHEN 'array' THEN jsonb_array_length(container)
+                                                ELSE (SELECT count(*) FROM jsonb_object_keys(container)) END;
+END $$;
+
+-- The first paths at which two values differ, in the extension's order. Each level compares everything below it again,
+-- so the search has a limit on its work. Beyond that, it reports an array or object instead of the paths inside it.
 CREATE FUNCTION @extschema@.idempotency_differences(stored jsonb, given jsonb, root text DEFAULT '') RETURNS text[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
     found text[] := '{}';
-    paths text[] := ARRAY[root]; olds jsonb[] := ARRAY[stored]; news jsonb[] := ARRAY[given]; n integer := 1;
-    path text; old jsonb; new jsonb; is_object boolean;
+    -- A stack of the n pairs of unequal values that remain to be searched.
+    paths text[] := ARRAY[root]; olds jsonb[] := ARRAY[stored]; news jsonb[] := ARRAY[given];
+    n integer := (stored <> given)::integer;
+    work_left int8 := LEAST(4000000 + 32 * (pg_column_size(olds)::int8 + pg_column_size(news)), 64000000);
+    path text; old jsonb; new jsonb; is_object boolean; are_containers boolean;
     nested_paths text[]; nested_olds jsonb[]; nested_news jsonb[]; r record;
 BEGIN
     WHILE n > 0 AND cardinality(found) < @max_differences@ LOOP
-        path := paths[n]; old := olds[n]; new := news[n];
-        paths := paths[1:n - 1]; olds := olds[1:n - 1]; news := news[1:n - 1];
+        path := paths[n]; old := olds[n]; new := news[n]; n := n - 1;
         is_object := jsonb_typeof(old) = 'object';
-        IF old = new THEN
-            NULL;
-        ELSIF jsonb_typeof(old) <> jsonb_typeof(new) OR jsonb_typeof(old) NOT IN ('object', 'array') THEN
+        are_containers := jsonb_typeof(old) = jsonb_typeof(new) AND jsonb_typeof(old) IN ('object', 'array');
+        IF are_containers THEN
+            work_left := work_left - idempotency_comparison_work(old) - idempotency_comparison_work(new);
+        END IF;
+        IF NOT are_containers OR work_left < 0 THEN
             found := found || CASE path WHEN '' THEN '(root)' ELSE path END;
         ELSE
             nested_paths := '{}'; nested_olds := '{}'; nested_news := '{}';
@@ -178,9 +192,11 @@ BEGIN
                     nested_news := r.new || nested_news;
                 END IF;
             END LOOP;
-            paths := paths || nested_paths; olds := olds || nested_olds; news := news || nested_news;
+            -- Unlike a concatenation, the assignment of an element does not copy the rest of the stack.
+            FOR i IN 1..cardinality(nested_paths) LOOP
+                n := n + 1; paths[n] := nested_paths[i]; olds[n] := nested_olds[i]; news[n] := nested_news[i];
+            END LOOP;
         END IF;
-        n := cardinality(paths);
     END LOOP;
     RETURN found[1:@max_differences@];
 END $$;
@@ -195,8 +211,7 @@ RETURN @extschema@.idempotency_error('mismatch',
          ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
                      CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);
 
--- The paths to report when a retry's value differs from the stored one. They are omitted for an oversized value,
--- because listing them would take seconds.
+-- The paths to report when a retry's value differs from the stored one. They are omitted for an oversized value.
 CREATE FUNCTION @extschema@.idempotency_mismatch_paths(stored jsonb, given jsonb) RETURNS text[]
 LANGUAGE sql
 RETURN CASE WHEN stored IS NOT NULL AND @extschema@.idempotency_size(given) <= @default_body_bytes@

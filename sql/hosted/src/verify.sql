@@ -10,7 +10,7 @@ RETURN ARRAY(SELECT DISTINCT m[1]
               ORDER BY 1);
 
 -- Lists how tables, indexes and triggers differ from their installed definitions, with a repair statement where there
--- is one. is_quick means that the repair reads no table, so the installer runs it automatically.
+-- is one. is_quick means that the repair reads no table and changes no user's code, so the installer runs it.
 CREATE FUNCTION @extschema@.idempotency_drift(OUT table_name text, OUT change text, OUT repair text, OUT is_quick bool)
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_identifiers = off AS $$
@@ -35,6 +35,16 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT SET jit = off SET quote_all_ide
                       p.definition, ';'), true
           FROM part AS p LEFT JOIN pg_trigger AS t ON t.tgrelid = p.relation AND t.tgname = p.name
          WHERE p.kind = 'TRIGGER'
+        UNION ALL
+        -- A deferred trigger runs with the caller's search_path and, since PostgreSQL 18, as the role that queued it.
+        SELECT p.table_name,
+               format('the function of deferrable trigger "%s" has no SET search_path, which can give callers the '
+                      'owner''s privileges', t.tgname),
+               format('ALTER FUNCTION %s.%I() SET search_path = pg_catalog, pg_temp;',
+                      f.pronamespace::regnamespace, f.proname), false
+          FROM part AS p JOIN pg_trigger AS t ON t.tgrelid = p.relation JOIN pg_proc AS f ON f.oid = t.tgfoid
+         WHERE p.kind = 'TABLE' AND t.tgdeferrable AND NOT t.tgisinternal
+           AND NOT EXISTS (SELECT FROM unnest(f.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
         UNION ALL
         SELECT p.table_name, format('index "%s" is missing', p.name), p.definition || ';', false
           FROM part AS p
