@@ -125,6 +125,33 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.11.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_statement(
+    kind text,
+    scope text,
+    operation text,
+    request_key text
+) RETURNS text
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE
+               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
+               -- outcome first.
+               WHEN kind = ANY (ARRAY['unknown', 'stale', 'retrying', 'released']) THEN format(
+                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
+                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
+                   'token in idempotency_keys, or NULL if it has none'');',
+                   c.relnamespace::regnamespace, scope, operation, request_key,
+                   CASE WHEN kind = ANY (ARRAY['unknown', 'stale']) THEN 'completed, refused or retry'
+                        WHEN kind = 'released' THEN 'completed, refused or abandoned'
+                        ELSE 'completed or refused' END)
+               WHEN kind = 'purge' THEN format(
+                   'CALL %s.purge_idempotency();', c.relnamespace::regnamespace)
+           END
+      FROM pg_class AS c
+     WHERE c.oid = '@extschema@.idempotency_record'::regclass;
+END;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_installation_problems()
 RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5

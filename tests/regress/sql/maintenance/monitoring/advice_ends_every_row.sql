@@ -30,7 +30,7 @@ SELECT DISTINCT r.code AS unedited FROM idempotency_attention AS a, t.attempt(a.
 
 CREATE TEMP VIEW edited AS
     SELECT kind, request_key, regexp_replace(replace(next_statement, 'the response as JSON, or NULL', '{}'),
-               'completed(, refused or retry| or refused)', substring(request_key FROM '\w+$')) AS statement
+               'completed(, refused or \w+| or refused)', substring(request_key FROM '\w+$')) AS statement
       FROM idempotency_attention WHERE request_key IS NOT NULL;
 CREATE TEMP TABLE done AS TABLE edited;
 SELECT d.kind, COALESCE(r.result, r.code) AS result, count(*) FROM done AS d, t.attempt(d.statement) AS r GROUP BY 1, 2 ORDER BY 1, 2;
