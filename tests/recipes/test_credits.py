@@ -1,0 +1,159 @@
+"""The prepaid credits of docs/accounts.md, used by a role that has only the page's privileges."""
+
+import random
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+from faults import connect, count, failing, overlap, paused, until, value, waiting
+from manual import Recipe, blocks, run
+from psycopg import Connection, errors
+from psycopg.types.json import Jsonb
+
+PAGE = "accounts.md"
+CREDITS = Recipe(PAGE, "The ledger", "Top-ups and refunds", "Purchases and transfers", "Set it up")
+ROLE = "credits_app"
+RECORDS = {"idempotency_record": "completed_at", "request_result": "created_at", "processed_message": "processed_at"}
+
+
+def as_app(connection: Connection) -> Connection:
+    connection.execute(f"SET SESSION AUTHORIZATION {ROLE}")
+    return connection
+
+
+@pytest.fixture
+def app(database: Connection) -> Iterator[Connection]:
+    """Follows the page, which leaves the balances 700 and 300."""
+    CREDITS.define(database)
+    with suppress(errors.DuplicateObject):
+        database.execute(f"CREATE ROLE {ROLE}")
+    database.execute(blocks(PAGE, "Set it up", "pgsql")[0].replace("webapp", ROLE))
+    with connect() as connection:
+        run(as_app(connection), Recipe(PAGE, "Try it").statements)
+        yield connection
+
+
+def send(app: Connection, function: str, account: int, key: str, **request: object) -> dict[str, str]:
+    call = "SELECT response FROM idempotency.run_once(%s, %s, %s, %s, %s)"
+    return value(app, call, str(account), f"{function}:v1", key, Jsonb(request), f"{function}(jsonb)")
+
+
+def balances(app: Connection) -> list[int]:
+    """Also checks that each balance equals its rows in the ledger."""
+    rows = app.execute("""SELECT balance, sum(amount) FROM idempotency.account FULL JOIN ledger USING (account_id)
+                           GROUP BY account_id, balance ORDER BY account_id""").fetchall()
+    assert [row.balance for row in rows] == [row.sum for row in rows]
+    return [row.balance for row in rows]
+
+
+def test_concurrent_retries_with_shared_keys(app: Connection) -> None:
+    """Every client sends every request. Both accounts and all functions use the same keys."""
+    requests = [(account, str(key)) for account in (1, 2) for key in range(10)]
+
+    def client(seed: int) -> None:
+        with connect() as connection:
+            as_app(connection)
+            for account, key in random.Random(seed).sample(requests, len(requests)):
+                value(connection, "SELECT top_up(%s, %s, 100)", f"{account}-{key}", account)
+                send(connection, "transfer", account, key, to=3 - account, amount=account)
+                bought = send(connection, "purchase", account, key, amount=20)["purchase_id"]
+                if int(key) % 2:
+                    value(connection, "SELECT refund(%s, %s)", account, bought)
+                balances(connection)
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(client, range(4)))
+    assert balances(app) == [700 + 1000 + 10 - 100, 300 + 1000 - 10 - 100]
+    kinds = Counter(kind for (kind,) in app.execute("SELECT kind FROM ledger"))
+    assert kinds == {"top-up": 21, "sent": 21, "received": 21, "purchase": 21, "refund": 11}
+
+
+def test_duplicate_waits_for_the_first_booking(database: Connection, app: Connection) -> None:
+    def booking(call: str) -> Callable[[Connection], bool]:
+        return lambda connection: value(as_app(connection), f"SELECT {call}")
+
+    for end in "COMMIT", "ROLLBACK":
+        bought = send(app, "purchase", 1, end, amount=100)["purchase_id"]
+        for call in booking(f"top_up('{end}', 2, 50)"), booking(f"refund(1, '{bought}')"):
+            assert overlap(database, call, call, end).result() is (end == "ROLLBACK")
+    assert balances(app) == [700, 400]
+
+
+def test_opposite_transfers_do_not_deadlock(database: Connection, app: Connection) -> None:
+    with connect() as other, ThreadPoolExecutor() as threads, paused(database, "idempotency.account") as resume:
+        there = threads.submit(send, app, "transfer", 1, "k", to=2, amount=10)
+        until(lambda: waiting(database) == 1)
+        back = threads.submit(send, as_app(other), "transfer", 2, "k", to=1, amount=30)
+        until(lambda: waiting(database) == 2)
+        resume()
+        assert there.result() != back.result()
+    assert balances(app) == [720, 280]
+
+
+def test_nothing_is_repeated_after_the_purge(database: Connection, app: Connection) -> None:
+    kept = send(app, "purchase", 1, "p-2", amount=50)["purchase_id"]
+    for table, column in RECORDS.items():
+        database.execute(f"UPDATE idempotency.{table} SET {column} = {column} - interval '1 year'")
+    database.execute("CALL idempotency.purge_idempotency()")
+    assert count(database, "idempotency.request_result") == count(database, "idempotency.processed_message") == 0
+
+    assert value(app, "SELECT top_up('pay-1', 1, 1000)") is False
+    assert value(app, "SELECT refund(1, reference) FROM ledger WHERE kind = 'refund'") is False
+    for key in "'p-1'", "'t-1'":
+        with pytest.raises(errors.InvalidParameterValue, match="idempotency_gone"):
+            run(app, [Recipe(PAGE, "Try it").find(key)])
+    assert [value(app, "SELECT refund(1, %s)", kept) for _ in range(2)] == [True, False]
+    assert balances(app) == [700, 300]
+
+
+def test_failed_requests_move_nothing(database: Connection, app: Connection) -> None:
+    for function, payer, key, request, error in (
+        ("transfer", 1, "t-1", {"to": 2, "amount": 301}, errors.InvalidParameterValue),
+        ("transfer", 2, "k", {"to": 1, "amount": 301}, errors.RaiseException),
+        ("transfer", 2, "k", {"to": 2, "amount": 301}, errors.RaiseException),
+        ("transfer", 1, "k", {"to": 2, "amount": -1}, errors.CheckViolation),
+        ("transfer", 1, "k", {"to": 9, "amount": 1}, errors.ForeignKeyViolation),
+        ("transfer", 1, "k", {"amount": 1}, errors.NotNullViolation),
+        ("purchase", 1, "k", {"amount": -1}, errors.CheckViolation),
+        ("purchase", 1, "k", {}, errors.NotNullViolation),
+    ):
+        with pytest.raises(error):
+            send(app, function, payer, key, **request)
+    with pytest.raises(errors.CheckViolation):
+        app.execute("SELECT top_up('pay-2', 1, -1)")
+    with pytest.raises(errors.NoDataFound):
+        app.execute("SELECT refund(2, reference) FROM ledger WHERE kind = 'purchase'")
+    with failing(database, "idempotency.account"), pytest.raises(errors.DiskFull):
+        app.execute("SELECT top_up('pay-2', 2, 1)")
+    assert balances(app) == [700, 300]
+
+    app.execute("SELECT top_up('pay-2', 2, 1)")
+    send(app, "transfer", 2, "k", to=1, amount=301)
+    assert balances(app) == [1001, 0]
+
+
+def test_hint_holds_for_a_stored_refusal(database: Connection, app: Connection) -> None:
+    database.execute("""SELECT idempotency.configure_operation('purchase:v1', '{"save_refusals": true}')""")
+    call = """SELECT * FROM idempotency.run_once('2', 'purchase:v1', %s, '{"amount": 400}', 'purchase(jsonb)')"""
+    app.execute(call, ["k"])
+    app.execute("SELECT top_up('pay-2', 2, 100)")
+    retry = app.execute(call, ["k"]).fetchone()
+    assert (retry.state, retry.replayed, retry.message) == ("refused", True, "insufficient balance")
+    assert re.search("same key, unless .* refusal", retry.hint)
+    app.execute(call, ["new"])
+    assert balances(app) == [700, 0]
+
+
+def test_lock_on_wallets_admits_rows_that_refer_to_them(database: Connection) -> None:
+    """Otherwise, two transactions that each insert such a row before their transfer would deadlock."""
+    [statement] = blocks(PAGE, "Balances in your own table", "pgsql")
+    lock = f"DO $$ DECLARE payer int := 1; payee int := 2; BEGIN {statement} END $$"
+    database.execute("""CREATE TABLE wallet (wallet_id int PRIMARY KEY); INSERT INTO wallet VALUES (1), (2);
+                        CREATE TABLE basket (payer int REFERENCES wallet)""")
+    with connect() as other, other.transaction():
+        other.execute(lock)
+        database.execute("SELECT FROM wallet FOR KEY SHARE NOWAIT; INSERT INTO basket VALUES (1)")
+        assert database.execute("SELECT FROM wallet FOR NO KEY UPDATE SKIP LOCKED").rowcount == 0
