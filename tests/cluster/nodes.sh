@@ -50,8 +50,8 @@ create_cluster() {
     create_extension
 }
 
-# manual_sql TITLE: prints the SQL block of docs/citus.md that begins with the comment '-- TITLE'. Fails if there is none.
-manual_sql() { sed -n "/^-- $1/,/^\`\`\`/p" docs/citus.md | grep -v '^```'; }
+# manual_sql TITLE [PAGE]: prints the page's SQL block that begins with the comment '-- TITLE'. Fails if there is none.
+manual_sql() { sed -n "/^-- $1/,/^\`\`\`/p" "docs/${2:-citus}.md" | grep -v '^```'; }
 # After 'distribute', Citus delegates a call to the worker that stores its key. After 'distribute_tables', it does not.
 distribute() { manual_sql Distribute | setup; }
 distribute_tables() { setup -c 'CALL distribute_idempotency(delegate_calls => false)'; }

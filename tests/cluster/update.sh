@@ -37,7 +37,7 @@ for release in 0.2.0 0.1.0; do
 
     # As docs/earlier-versions.md says, the updates up to 0.3.0 commit one by one.
     if [ $release = 0.1.0 ]; then
-        manual_sql 'Update from 0.1.0' | setup
+        manual_sql 'Update from 0.1.0' earlier-versions | setup
         setup -c "ALTER EXTENSION idempotency UPDATE TO '0.2.0'"
     fi
     setup -c "ALTER EXTENSION idempotency UPDATE TO '0.3.0'"
