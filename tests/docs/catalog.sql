@@ -8,10 +8,10 @@ WITH member AS (
      WHERE d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND e.extname = 'idempotency'
 ), entry (kind, name, signature, parts) AS (
     SELECT 'function', p.proname,
-           -- The manual's notation: no argument modes except INOUT, and no casts on defaults.
+           -- The manual's notation: no OUT arguments, no modes except INOUT, and no casts on defaults.
            regexp_replace(regexp_replace(regexp_replace(
                format('%s(%s)%s', p.proname, pg_get_function_arguments(p.oid), ' → ' || pg_get_function_result(p.oid)),
-               '\m(IN|DEFAULT) ', '\1 ', 'g'), '::[a-z]+(\[\])?', '', 'g'), '\m(OUT|IN) ', '', 'g'),
+               '\m(IN|DEFAULT) ', '\1 ', 'g'), '::[a-z]+(\[\])?', '', 'g'), ', OUT [^,)]+|\mIN ', '', 'g'),
            (SELECT array_agg(a.name) FROM unnest(p.proargnames, p.proargmodes) AS a (name, mode)
              WHERE COALESCE(a.mode, 'i') IN ('i', 'b'))
       FROM member AS m JOIN pg_proc AS p ON m.classid = 'pg_proc'::regclass AND p.oid = m.objid
