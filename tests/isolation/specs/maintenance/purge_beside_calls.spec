@@ -51,6 +51,7 @@ step o_complete { UPDATE idempotency_record SET completed_at = now() WHERE reque
 step o_finish { SELECT state FROM complete_attempt('s', 'test:v1', 'attempt', 'aaaaaaaa-0000-4000-8000-000000000000', '1'); }
 step o_reconcile { SELECT state FROM reconcile_attempt('s', 'test:v1', 'attempt', 'completed', 'seen at the bank', '1'); }
 step o_longer { SELECT alter_operation('test:v1', retention => '60 days'); }
+step o_update { UPDATE operation_contract SET retention = '60 days' WHERE operation = 'test:v1'; }
 step o_drop { SELECT drop_operation('debit:v1'); }
 step o_commit { COMMIT; }
 step o_rollback { ROLLBACK; }
@@ -78,3 +79,6 @@ permutation o_begin o_longer o_drop p_call o_commit p_call total
 permutation o_begin o_longer o_drop p_call o_rollback p_call total
 permutation p_begin p_purge o_longer p_rollback p_call total
 permutation p_rr p_look o_longer p_purge p_rollback total
+# The same holds for a plain UPDATE, which takes a weaker row lock than alter_operation().
+permutation o_begin o_update p_call o_commit total
+permutation p_begin p_purge o_update p_rollback total

@@ -28,6 +28,12 @@ SET ROLE regress_operator;
 EXECUTE request('shop');
 EXECUTE attempt('shop');
 
+-- Revoking a level removes its privileges, even if another role's level includes them too.
+RESET ROLE;
+SELECT revoke_idempotency('regress_support', 'support');
+SET ROLE regress_support;
+EXECUTE request('shop');
+
 RESET ROLE;
 DROP OWNED BY regress_reader, regress_support, regress_operator;
 DROP ROLE regress_reader, regress_support, regress_operator;
