@@ -75,7 +75,5 @@ def _probe_sqlalchemy(target: Any) -> None:
     # A transaction of the session itself would fire its events and expire its objects.
     bind = SqlAlchemy(target).bind()
     with bind.connect() if bind is bind.engine else nullcontext(bind) as connection:
-        try:
+        with connection.begin():  # If the statement itself reconnected, any exception would become a StatementError.
             connection.exec_driver_sql("SELECT 1").close()
-        finally:
-            connection.rollback()
