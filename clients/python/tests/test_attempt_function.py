@@ -70,6 +70,11 @@ def test_lost_confirmation_does_not_repeat_record(subject, monkeypatch):
     assert subject.count() == 1
 
 
+def test_record_after_a_callback_that_has_used_the_connection(subject):
+    subject.attempt(subject.write, "book:v1", record=subject.write)
+    assert (subject.select(FIND), subject.count()) == ("completed", 2)
+
+
 def test_error_of_record_says_that_the_provider_was_called(subject):
     with pytest.raises(LookupError) as raised:
         subject.attempt(lambda _: "AB12", "book:v1", record=subject.write_and_fail)

@@ -26,7 +26,7 @@ from ..errors import (
 )
 from .callbacks import check_callback, check_result, require_synchronous
 from .connection import RetryingConnection
-from .guard.callback import guarded
+from .guard.callback import guarded, send_savepoint
 from .ids import check_id
 from .lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease, require_finished
 from .retry import outcome_name, retrying
@@ -230,6 +230,7 @@ class Run:
         may_retry = self._completion.may_retry and not self._completion.has_retried
 
         async def record_and_store() -> Row:
+            await send_savepoint(database)
             with guarded(database, is_record=True):
                 check_result(await record(response))
             return cast(Row, await resolved(database.call(call)))
