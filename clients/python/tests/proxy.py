@@ -1,4 +1,4 @@
-"""A loopback proxy for the test server that records each round trip, and can lose a reply."""
+"""A loopback proxy for the test server that records each round trip, and can lose a reply or go down."""
 
 import os
 import select
@@ -17,10 +17,19 @@ class Proxy(socketserver.ThreadingTCPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Relay)
         self.port = self.server_address[1]
+        self.upstream = os.environ["PGHOST"], int(os.environ.get("PGPORT", 5432))
         self.round_trips: list[list[str]] = []
         """The text of the statements that each round trip executes, without their bound values."""
         self.lose: str | None = None
         """The server runs the next statement that contains this text, but the client is disconnected instead."""
+        self.is_down = False
+        """New connections are closed at once."""
+        self.clients: set[socket.socket] = set()
+
+    def disconnect(self) -> None:
+        for client in self.clients.copy():
+            with suppress(OSError):  # It is closed already.
+                client.shutdown(socket.SHUT_RDWR)
 
     def take(self) -> list[list[str]]:
         round_trips, self.round_trips = self.round_trips, []
@@ -33,11 +42,14 @@ class Relay(socketserver.BaseRequestHandler):
     server: Proxy
 
     def handle(self) -> None:
+        self.server.clients.add(self.request)
+        if self.server.is_down:
+            return
         self.prepared: dict[bytes, str] = {}
         self.statements: list[str] = []
         self.is_doomed = False
         self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-        with connect() as upstream, suppress(ConnectionError):
+        with connect(*self.server.upstream) as upstream, suppress(ConnectionError):
             while int.from_bytes((startup := self.read_message())[4:8]) in ENCRYPTION_REQUESTS:
                 self.request.sendall(b"N")
             upstream.sendall(startup)
@@ -73,8 +85,7 @@ class Relay(socketserver.BaseRequestHandler):
             self.statements = []
 
 
-def connect() -> socket.socket:
-    host, port = os.environ["PGHOST"], int(os.environ.get("PGPORT", 5432))
+def connect(host: str, port: int) -> socket.socket:
     if not host.startswith("/"):
         return socket.create_connection((host, port))
     upstream = socket.socket(socket.AF_UNIX)
