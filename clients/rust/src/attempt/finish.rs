@@ -2,7 +2,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::{self, Either};
@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, Recording};
-use crate::core::lease::{Ending, Owner, reconnecting, transient_note};
+use crate::core::lease::{Ending, Owner, transient_note};
+use crate::core::reconnect::{Wait, reconnecting};
 use crate::database::{Completion, Error, statements};
 use crate::http::status::{self, Final};
 use crate::http::stored::{self, is_cors};
@@ -20,8 +21,7 @@ use crate::http::{Config, Observer, RequestOutcome};
 pub(super) const NOT_STARTED: &str = "the handler did not start";
 
 const LOG: &str = "pg_idempotency::axum::attempt::outcome";
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const SLOWEST_RETRY: Duration = Duration::from_secs(5);
+const MARK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// The ends of a request's channels that the attempt's task holds.
 pub(super) struct Reports {
@@ -41,38 +41,42 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
     let Reports { progress, handler, status, observer, recorded } = reports;
     // The event if the runtime shuts down first.
     observer.set(RequestOutcome::Unknown);
-    let mut recorded = Some(recorded);
     let ((recording, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
+    let mut wait = owner.wait().in_background(config.attempt_timeout, recorded);
     // `freed` is the event if the ending lets a retry run again.
-    let end = async |ending: Ending<'_>, freed| {
-        if !is_unknown && owner.end(ending).await { freed } else { RequestOutcome::Unknown }
+    let end = async |wait: &mut Wait<'_>, ending: Ending<'_>, freed| {
+        if !is_unknown && owner.end(ending, wait).await { freed } else { RequestOutcome::Unknown }
     };
-    let fail = async |note: &str| end(Ending::Fail(note), RequestOutcome::Failed).await;
+    let fail = async |wait: &mut Wait<'_>, note: &str| end(wait, Ending::Fail(note), RequestOutcome::Failed).await;
     observer.set(match (attempt.withheld().map(|status| status.as_u16()), recording, sent) {
-        _ if progress.get() == Phase::NotStarted => end(Ending::Release(NOT_STARTED), RequestOutcome::Failed).await,
+        _ if progress.get() == Phase::NotStarted => {
+            end(&mut wait, Ending::Release(NOT_STARTED), RequestOutcome::Failed).await
+        }
         (Some(status), _, _) => {
             let note =
                 format!("the request ended with status {status} after an unsettled run, without provider_responded");
-            end(Ending::MarkUnknown(&note), RequestOutcome::Unknown).await
+            end(&mut wait, Ending::MarkUnknown(&note), RequestOutcome::Unknown).await
         }
-        _ if attempt.is_not_performed() => end(Ending::Release("the handler did nothing"), RequestOutcome::Freed).await,
-        (_, Err(_), _) => fail("the handler stopped without a complete response").await,
-        (_, _, Err(_)) => fail("the application did not send the handler's response").await,
+        _ if attempt.is_not_performed() => {
+            end(&mut wait, Ending::Release("the handler did nothing"), RequestOutcome::Freed).await
+        }
+        (_, Err(_), _) => fail(&mut wait, "the handler stopped without a complete response").await,
+        (_, _, Err(_)) => fail(&mut wait, "the application did not send the handler's response").await,
         (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
-            Some(cause) => fail(&cause).await,
-            None => match store_retrying(config, owner, recording, &mut recorded).await {
+            Some(cause) => fail(&mut wait, &cause).await,
+            None => match store_retrying(config, owner, recording, &mut wait).await {
                 Ok(outcome) => outcome,
-                Err(Error::TransientStatus(_)) => fail(&transient_note(sent.as_u16())).await,
+                Err(Error::TransientStatus(_)) => fail(&mut wait, &transient_note(sent.as_u16())).await,
                 Err(error) => {
                     let error: &(dyn std::error::Error + Sync) = &error;
                     tracing::error!(target: LOG, error, "could not store the response");
-                    fail("the response could not be stored").await
+                    fail(&mut wait, "the response could not be stored").await
                 }
             },
         },
     });
     // The event precedes the end of the response.
-    drop((observer, recorded));
+    drop((observer, wait));
 }
 
 /// Awaits `request` while renewing the lease. After `attempt_timeout`, marks the attempt as unknown, because mere
@@ -86,7 +90,7 @@ async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output 
     let mark = pin!(async {
         loop {
             match owner.mark_unknown("the handler exceeded attempt_timeout").await {
-                Err(Error::Unavailable(_)) => sleep(FIRST_RETRY * 10).await,
+                Err(Error::Unavailable(_)) => sleep(MARK_AGAIN_AFTER).await,
                 result => return result.is_ok(),
             }
         }
@@ -111,30 +115,17 @@ async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Op
     }
 }
 
-/// Stores the response without its CORS headers, and retries temporary failures for up to `attempt_timeout`. After the
-/// first failure, drops `recorded`, so that the client no longer waits.
+/// Stores the response without its CORS headers, and retries temporary failures until the end of the wait.
 async fn store_retrying(
     config: &Config,
     owner: &Owner,
     mut recording: Recording,
-    recorded: &mut Option<oneshot::Sender<()>>,
+    wait: &mut Wait<'_>,
 ) -> Result<RequestOutcome, Error> {
     for name in recording.head.headers.keys().filter(|name| is_cors(name)).cloned().collect::<Vec<_>>() {
         recording.head.headers.remove(name);
     }
-    let (start, mut pause) = (Instant::now(), FIRST_RETRY);
-    loop {
-        match store(config, owner, &recording).await {
-            Err(Error::Unavailable(cause)) if start.elapsed() < config.attempt_timeout && !owner.pool.is_closed() => {
-                if recorded.take().is_some() {
-                    tracing::warn!(target: LOG, ?cause, "could not store the response yet");
-                }
-            }
-            result => return result,
-        }
-        sleep(pause).await;
-        pause = SLOWEST_RETRY.min(pause * 2);
-    }
+    wait.run("completed", || store(config, owner, &recording)).await
 }
 
 /// Completes the attempt with the response, or with a 410 marker if the body must not or cannot be stored. If the

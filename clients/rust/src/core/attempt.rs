@@ -8,7 +8,8 @@ use serde::de::DeserializeOwned;
 use sqlx::{PgConnection, PgPool, Row};
 use tracing::Instrument;
 
-use super::lease::{Ending, Lease, Owner, reconnecting};
+use super::lease::{Ending, Lease, Owner};
+use super::reconnect::{Wait, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
 use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks};
@@ -83,6 +84,9 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
 /// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
 /// the response is stored on a new one; `record` runs at most once.
+///
+/// If the database is unavailable when `call` has returned a response or [`Failure::not_performed`], this waits for it
+/// for one lease, but at most 30 seconds. There is no wait once `record` has started.
 ///
 /// **Do not send `COMMIT` in `record`.** Its earlier writes would commit, but the attempt would fail, so a retry or the
 /// recovery could repeat them. Behind a [pooler](crate#connection-poolers), do not ignore an error of `begin()` either.
@@ -171,8 +175,12 @@ pub async fn attempt<R: IntoCompletion>(
         lease: owner.lease.clone(),
     };
     unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
-    let (result, ending) = match owner.renewing(call(current)).await.map(R::into_completion) {
-        Ok(completion) => (store(&owner, completion, record).await, Ending::Fail("the response could not be stored")),
+    let called = owner.renewing(call(current)).await.map(R::into_completion);
+    let mut wait = owner.wait();
+    let (result, ending) = match called {
+        Ok(completion) => {
+            (store(&owner, &mut wait, completion, record).await, Ending::Fail("the response could not be stored"))
+        }
         Err(Failure { cause, may_have_acted: true }) => {
             let detail = Detail::caused("the provider may have been called, but the result was not stored", cause);
             (Err(Error::ResponseNotStored(detail)), Ending::Fail("the call failed"))
@@ -182,9 +190,9 @@ pub async fn attempt<R: IntoCompletion>(
             (Err(Error::NotPerformed(detail)), Ending::Release("the provider did nothing"))
         }
     };
-    if owner.running.is_open() {
+    if owner.running.is_open() && !wait.has_expired {
         unfinished.ending = Some(ending);
-        owner.end(ending).await;
+        owner.end(ending, &mut wait).await;
     }
     unfinished.ending = None;
     result
@@ -193,13 +201,14 @@ pub async fn attempt<R: IntoCompletion>(
 /// Stores the provider's response, unless its status is transient. Every error says that the provider was called.
 async fn store<T: Serialize + DeserializeOwned>(
     owner: &Owner,
+    wait: &mut Wait<'_>,
     completion: Completion<T>,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
     let status = encoded.http_status;
-    let result = match owner.fail_if_transient(status).await {
-        Ok(None) => finish(owner, &encoded, completion.response, record).await,
+    let result = match wait.run(state(&encoded), || owner.fail_if_transient(status)).await {
+        Ok(None) => finish(owner, wait, &encoded, completion.response, record).await,
         Ok(Some(_)) => {
             Err(Error::TransientStatus(Detail::new(format!("a response with status {status} is not final"))))
         }
@@ -211,13 +220,14 @@ async fn store<T: Serialize + DeserializeOwned>(
 /// Runs `record`, except for a refusal, and completes the attempt in the same transaction.
 async fn finish<T: DeserializeOwned>(
     owner: &Owner,
+    wait: &mut Wait<'_>,
     encoded: &Completion<String>,
     response: T,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
     let begin = || async { Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await };
-    let mut transaction = reconnecting(&owner.pool, begin).await?;
+    let mut transaction = wait.run(state(encoded), || reconnecting(&owner.pool, begin)).await?;
     let result = async {
         if !encoded.refused {
             let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
@@ -232,6 +242,10 @@ async fn finish<T: DeserializeOwned>(
     transaction.end(result).await.inspect(|_| owner.running.set_open(false))
 }
 
+fn state(completion: &Completion<String>) -> &'static str {
+    if completion.refused { "refused" } else { "completed" }
+}
+
 /// Ends the run in the background if its future is dropped, so that a retry need not wait for the lease.
 struct Unfinished {
     owner: Arc<Owner>,
@@ -242,7 +256,7 @@ impl Drop for Unfinished {
     fn drop(&mut self) {
         if let (Some(ending), Ok(runtime)) = (self.ending, tokio::runtime::Handle::try_current()) {
             let owner = Arc::clone(&self.owner);
-            runtime.spawn(async move { owner.end(ending).await }.in_current_span());
+            runtime.spawn(async move { owner.end(ending, &mut owner.wait()).await }.in_current_span());
         }
     }
 }

@@ -10,6 +10,7 @@ use sqlx::{PgPool, Row};
 use tokio::sync::{Notify, OnceCell};
 
 use super::drain::Running;
+use super::reconnect::{Wait, reconnecting};
 use crate::database::statements::{self, Statement, is_acquired};
 use crate::database::{Error, Key, UNDEFINED_FUNCTION};
 
@@ -143,26 +144,32 @@ impl Owner {
         futures_util::future::join(work, renewals).await.0
     }
 
+    /// Starts the time limit for storing this run's outcome.
+    pub fn wait(&self) -> Wait<'_> {
+        Wait::new(&self.pool, &self.key)
+    }
+
     /// Ends the run without a response. Returns true if a retry will run again. If a statement fails, the lease
-    /// expires, which is also safe.
-    pub async fn end(&self, ending: Ending<'_>) -> bool {
+    /// expires, which is also safe. Only a release waits for the database, because expiry would lose what it knows.
+    pub async fn end(&self, ending: Ending<'_>, wait: &mut Wait<'_>) -> bool {
         match ending {
-            Ending::Release(note) => {
-                let released = self.transition("release_attempt", note).await.inspect_err(log_not_ended).is_ok();
-                if released {
-                    self.running.set_open(false);
-                    if self.may_have_acted.load(Relaxed) {
-                        self.running.warn("this run did nothing, but an earlier run may have acted");
-                    }
-                }
-                released
-            }
+            Ending::Release(note) => wait.run("released", || self.release(note)).await.is_ok(),
             Ending::Fail(note) => {
                 let state = self.fail(note).await.inspect_err(log_not_ended);
                 self.failed(&state.unwrap_or_default(), note)
             }
             Ending::MarkUnknown(note) => self.mark_unknown(note).await.is_ok_and(|state| state == "released"),
         }
+    }
+
+    /// Ends a run that has done nothing.
+    pub async fn release(&self, note: &str) -> Result<(), Error> {
+        self.transition("release_attempt", note).await.inspect_err(log_not_ended)?;
+        self.running.set_open(false);
+        if self.may_have_acted.load(Relaxed) {
+            self.running.warn("this run did nothing, but an earlier run may have acted");
+        }
+        Ok(())
     }
 
     /// Releases a repeatable attempt, and marks any other as unknown. Returns the new state.
@@ -248,20 +255,4 @@ pub(crate) fn transient_note(status: u16) -> String {
 
 fn log_not_ended(error: &Error) {
     tracing::debug!(target: LOG, error = error as &dyn StdError, "could not end the attempt");
-}
-
-/// Retries `action` after a temporary failure other than a pool or lock timeout. The number of tries exceeds the pool's
-/// size, because after a restart of the server, every idle connection fails once.
-pub(crate) async fn reconnecting<T, F>(pool: &PgPool, action: impl Fn() -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    let has_waited = |it: &Error| matches!(it.cause(), Some(sqlx::Error::PoolTimedOut)) || it.has_sqlstate("55P03");
-    for _ in 0..=pool.size() {
-        match action().await {
-            Err(error @ Error::Unavailable(_)) if !has_waited(&error) => {}
-            result => return result,
-        }
-    }
-    action().await
 }

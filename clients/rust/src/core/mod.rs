@@ -5,4 +5,5 @@ pub mod drain;
 pub mod install;
 pub mod lease;
 pub mod once;
+pub mod reconnect;
 pub mod recovery;

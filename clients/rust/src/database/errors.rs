@@ -15,6 +15,8 @@ const INVALID_VALUE: [&str; 12] =
 /// Connection failures, shutdown, idle timeout, serialization failure, deadlock, lock timeout, too many connections
 /// and a read-only server.
 const TEMPORARY: [&str; 8] = ["08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006"];
+/// The temporary failures in which the server cannot be reached.
+const OUTAGE: [&str; 3] = ["08", "57P", "53300"];
 pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 macro_rules! reasons {
@@ -237,6 +239,13 @@ impl Error {
 
     pub(crate) fn has_sqlstate(&self, sqlstate: &str) -> bool {
         self.cause().and_then(reported).is_some_and(|reported| reported.code() == sqlstate)
+    }
+
+    /// Returns true if the server could not be reached. That includes a pool timeout, which is how sqlx reports refused
+    /// connections.
+    pub(crate) fn is_outage(&self) -> bool {
+        let is_listed = |reported: &PgDatabaseError| OUTAGE.iter().any(|prefix| reported.code().starts_with(prefix));
+        matches!(self, Self::Unavailable(_)) && self.cause().and_then(reported).is_none_or(is_listed)
     }
 
     /// Returns true if a write failed in a read-only transaction, as it does after application code has ended ours.

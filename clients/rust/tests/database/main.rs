@@ -20,6 +20,8 @@ mod manual;
 mod nesting;
 mod once;
 mod options;
+mod outage;
+mod proxy;
 mod record;
 mod recovery;
 mod replay;
