@@ -47,7 +47,7 @@ for (const [outcome, provider, ifUnknown] of [
   test(`the outcome ${outcome} leaves an attempt ${ifUnknown} that has become unknown during the wait`, async (t) => {
     const { proxy, warnings, call, state, transition } = await setUp(t);
     const ended = Promise.allSettled([call(() => (proxy.stop(), provider()))]);
-    await Promise.race([ended, until(() => warnings.length)]);
+    await until(() => warnings.length);
     await transition('mark_attempt_unknown');
     await proxy.restore();
     await ended;
