@@ -69,14 +69,14 @@ def place_order(
 
 def post_mail(url: str, current: Attempt) -> Result:
     try:
-        # Exactly one request: httpx.post() does not retry.
+        # At most one request: httpx.post() does not retry.
         response = httpx.post(url, json=current.request,
                               follow_redirects=False, timeout=20)
     except (httpx.ConnectError, httpx.ConnectTimeout) as error:
         raise NotPerformedError("could not connect") from error
     status = response.status_code
-    if status == 429:
-        raise NotPerformedError("rate limited")
+    if status in (401, 403, 429):
+        raise NotPerformedError(f"status {status}")
     if status in (400, 422):
         return Result(None, http_status=status, refused=True)
     response.raise_for_status()  # The email may have been sent.

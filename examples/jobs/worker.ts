@@ -1,5 +1,6 @@
 // The BullMQ workers of docs/jobs.md. Run them with: npx tsc && node dist/worker.js
 
+import { subscribe } from 'node:diagnostics_channel';
 import {
   DelayedError, type Job, UnrecoverableError, Worker,
 } from 'bullmq';
@@ -49,12 +50,15 @@ async function placeOrder(job: Job<Order>): Promise<void> {
 }
 
 const MAIL_URL = new URL(process.env.MAIL_URL!);
-const NOT_CONNECTED = [
-  'ECONNREFUSED', 'ENOTFOUND', 'EAI_AGAIN', 'UND_ERR_CONNECT_TIMEOUT',
-];
+// fetch() publishes its failures to connect here. An error's code is
+// no proof: ECONNRESET and ETIMEDOUT can also follow a request.
+const connectErrors = new WeakSet<Error>();
+subscribe('undici:client:connectError', (message) => {
+  connectErrors.add((message as { error: Error }).error);
+});
 
 async function postMail({ request }: Attempt<Mail>) {
-  // Exactly one request: fetch() does not retry after a failure.
+  // At most one request: fetch() does not retry after a failure.
   const { ok, status, body } = await fetch(MAIL_URL, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
@@ -62,11 +66,13 @@ async function postMail({ request }: Attempt<Mail>) {
     redirect: 'manual',
     signal: AbortSignal.timeout(20_000),
   }).catch((error) => {
-    if (!NOT_CONNECTED.includes(error.cause?.code)) throw error;
+    if (!connectErrors.has(error.cause)) throw error;
     throw new NotPerformedError('could not connect', { cause: error });
   });
   body?.cancel().catch(() => {}); // The status is enough.
-  if (status === 429) throw new NotPerformedError('rate limited');
+  if ([401, 403, 429].includes(status)) {
+    throw new NotPerformedError(`status ${status}`);
+  }
   if (status === 400 || status === 422) {
     return new Result(null, { httpStatus: status, refused: true });
   }

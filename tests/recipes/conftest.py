@@ -3,12 +3,15 @@ superuser's connection to a throwaway server on which the extension is available
 
 import functools
 import os
+import socket
+import ssl
 import uuid
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
-from faults import connect, count, until
+from faults import connect, count, self_signed, until
 from manual import ROOT
 
 EDITIONS = {
@@ -88,3 +91,22 @@ def database(databases, edition):
         with connect() as connection:
             yield connection
     databases(edition).reset()
+
+
+@pytest.fixture(scope="module")
+def port() -> Iterator[int]:
+    """The provider's port. This socket reserves it, and refuses connections while no provider listens."""
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
+
+
+@pytest.fixture(scope="module")
+def tls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ssl.SSLContext]:
+    """The provider's TLS context. Python and Node.js trust its certificate."""
+    certificate = tmp_path_factory.mktemp("tls") / "provider.pem"
+    with pytest.MonkeyPatch.context() as patch:
+        for name in "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS":
+            patch.setenv(name, str(certificate))
+        yield self_signed(certificate)

@@ -2,11 +2,16 @@
 
 import os
 import socket
+import ssl
+import struct
+import subprocess
 import threading
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import psycopg
 from psycopg.rows import namedtuple_row
@@ -124,8 +129,44 @@ def lost_commit_reply():
     assert lost, "nothing was committed"
 
 
+def self_signed(certificate: Path) -> ssl.SSLContext:
+    """Writes a certificate for 127.0.0.1 and mail.test, and returns the context of a server that presents it."""
+    key = certificate.with_suffix(".key")
+    command = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=mail.test".split()
+    command += ["-addext", "subjectAltName=IP:127.0.0.1,DNS:mail.test", "-keyout", key, "-out", certificate]
+    subprocess.run(command, check=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    return context
+
+
+def reset(connection: socket.socket) -> None:
+    """Closes a connection so that its peer gets ECONNRESET."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    os.close(connection.detach())
+
+
 @contextmanager
-def http_server(respond, port=0):
+def failing_handshakes(port: int, close: Callable[[socket.socket], None]) -> Iterator[None]:
+    """Closes each connection to a loopback port after the client's first TLS message."""
+
+    def accept() -> None:
+        with suppress(OSError):
+            while True:
+                connection = listener.accept()[0]
+                connection.recv(65536)
+                close(connection)
+
+    with socket.create_server(("127.0.0.1", port)) as listener, ThreadPoolExecutor() as threads:
+        threads.submit(accept)
+        try:
+            yield
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+@contextmanager
+def http_server(respond, port=0, tls=None):
     """Yields a loopback server's URL. `respond(request, body)` returns (status, headers, text), or None to hang up."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -145,8 +186,10 @@ def http_server(respond, port=0):
             pass
 
     with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         try:
-            yield f"http://127.0.0.1:{server.server_port}"
+            yield f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()

@@ -7,6 +7,7 @@ with an attempt that says why.
 import json
 import re
 import socket
+import ssl
 import subprocess
 import tempfile
 import threading
@@ -17,15 +18,16 @@ from functools import partial
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-import psycopg
 import pytest
 from faults import (
     PATIENCE,
     connect,
     count,
+    failing_handshakes,
     http_server,
     lost_commit_reply,
     paused,
+    reset,
     trigger,
     until,
     value,
@@ -37,6 +39,7 @@ from queues import EXAMPLE, BullMQ, Celery, Queue
 # What the provider does with a request: whether it sends the email, and its status. None loses the response.
 Step = tuple[bool, int | None]
 SENT, THROTTLED = (True, 202), (False, 429)
+RESET = 0  # Like the status None, but the client gets ECONNRESET.
 # How an email ends: how often it was sent, the state of its attempt, and the outcome of its job.
 DONE, UNKNOWN, REFUSED = (1, "completed", "succeeded"), (1, "unknown", "failed"), (0, "refused", "failed")
 OTHER_SESSIONS = (
@@ -48,8 +51,9 @@ OTHER_SESSIONS = (
 class Shop:
     """One order, and a mail provider without idempotency keys. `script` has its steps for the first recipient."""
 
-    def __init__(self, queue: Queue, database: psycopg.Connection, port: int, stack: ExitStack) -> None:
-        self.queue, self.database, self.port, self.stack = queue, database, port, stack
+    def __init__(self, queue: Queue, port: int, tls: ssl.SSLContext, stack: ExitStack) -> None:
+        self.queue, self.port, self.tls, self.stack = queue, port, tls, stack
+        self.database = stack.enter_context(connect())
         self.job = f"order-{uuid.uuid4().hex}"
         self.mails = [f"{self.job}-mail-{index}" for index in range(2)]
         self.recipients = [f"{name}@{self.job}.example" for name in ("ada", "bob")]
@@ -64,11 +68,13 @@ class Shop:
         self.sent += [to] * sends
         self.has_request.set()
         self.may_respond.wait(PATIENCE)
+        if status == RESET:
+            reset(request.connection)
         return status and (status, {"Location": "/elsewhere"}, "")
 
     def start_provider(self) -> None:
         if not self.is_up:
-            self.stack.enter_context(http_server(self.respond, self.port))
+            self.stack.enter_context(http_server(self.respond, self.port, self.tls))
             self.is_up = True
 
     def place_order(self, item: str = "lamp", is_provider_up: bool = True, only_waits: bool = False) -> None:
@@ -177,6 +183,13 @@ def outage(shop: Shop) -> None:
     shop.start_provider()
 
 
+def failed_handshake(close: Callable[[socket.socket], None], shop: Shop) -> None:
+    with failing_handshakes(shop.port, close):
+        shop.place_order(is_provider_up=False)
+        shop.await_delivery(shop.mails[0])
+    shop.start_provider()
+
+
 def responses(script: list[Step], shop: Shop) -> None:
     shop.script += script
     shop.place_order()
@@ -225,6 +238,12 @@ FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str, str]]] = {
     "wait_timeout": (wait_timeout, DONE),
     "disconnect_before_commit": (disconnect_before_commit, DONE),
     "outage": (outage, DONE),
+    "closed_handshake": (partial(failed_handshake, socket.socket.close), DONE),
+    # Node.js reports the same code, message and system call for these two.
+    "reset_handshake": (partial(failed_handshake, reset), DONE),
+    "reset_after_sending": (partial(responses, [(True, RESET)]), UNKNOWN),
+    "401": (partial(responses, [(False, 401)]), DONE),
+    "403": (partial(responses, [(False, 403)]), DONE),
     "429": (partial(responses, [THROTTLED]), DONE),
     "invalid_address": (partial(responses, [(False, 422)]), REFUSED),
     "503_after_sending": (partial(responses, [(True, 503)]), UNKNOWN),
@@ -240,22 +259,13 @@ FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str, str]]] = {
 }
 
 
-@pytest.fixture(scope="module")
-def port() -> Iterator[int]:
-    """The provider's port. This socket reserves it, and refuses connections while no provider listens."""
-    with socket.socket() as reserved:
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        yield reserved.getsockname()[1]
-
-
 # The workers' code does not depend on the edition, so each edition gets one queue.
 @pytest.fixture(scope="module", params=[(Celery, "sql_edition"), (BullMQ, "extension")], ids=["celery", "bullmq"])
-def queue(request: pytest.FixtureRequest, databases: Callable, port: int) -> Iterator[Queue]:
+def queue(request: pytest.FixtureRequest, databases: Callable, port: int, tls: ssl.SSLContext) -> Iterator[Queue]:
     kind, edition = request.param
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
         patch.setenv("PGDATABASE", databases(edition).name)
-        patch.setenv("MAIL_URL", f"http://127.0.0.1:{port}")
+        patch.setenv("MAIL_URL", f"https://127.0.0.1:{port}")
         stack.callback(databases(edition).reset)
         with connect() as database:
             Recipe("jobs.md", "Set up the queue").define(database)
@@ -270,10 +280,10 @@ def queue(request: pytest.FixtureRequest, databases: Callable, port: int) -> Ite
 
 
 @pytest.fixture
-def shop(queue: Queue, port: int) -> Iterator[Shop]:
+def shop(queue: Queue, port: int, tls: ssl.SSLContext) -> Iterator[Shop]:
     start = len(queue.log.read_text())
-    with connect() as database, ExitStack() as stack:
-        yield Shop(queue, database, port, stack)
+    with ExitStack() as stack:
+        yield Shop(queue, port, tls, stack)
     print(queue.log.read_text()[start:])  # For the report of a failure.
 
 
@@ -301,6 +311,23 @@ def test_fault(shop: Shop, name: str) -> None:
     inject, first_mail = FAULTS[name]
     inject(shop)
     shop.check(first_mail)
+
+
+@pytest.mark.parametrize("queue", [(BullMQ, "extension")], ids=["bullmq"], indirect=True)
+def test_outage_of_a_host_with_two_addresses(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One address times out, and the other refuses. Node.js reports an AggregateError with the code ETIMEDOUT."""
+    monkeypatch.setenv("MAIL_URL", f"https://mail.test:{shop.port}")
+    monkeypatch.setenv("NODE_OPTIONS", f'--require "{Path(__file__).with_name("two_addresses.cjs")}"')
+    shop.queue.kill()
+    shop.stack.callback(shop.queue.kill)
+    shop.stack.enter_context(socket.socket()).bind(("127.0.0.2", shop.port))
+    # A listener whose backlog is full ignores further connections.
+    with socket.create_server(("127.0.0.1", shop.port), backlog=0) as full:
+        with socket.create_connection(full.getsockname()):
+            shop.place_order(is_provider_up=False)
+            shop.await_delivery(shop.mails[0])
+    shop.start_provider()
+    shop.check(DONE)
 
 
 @pytest.mark.parametrize(("language", "files"), [("py", ["worker.py"]), ("ts", ["queues.ts", "worker.ts"])])
