@@ -10,7 +10,7 @@ PAGES = 'python3 -B tests/docs/pages.py "$ROOT"'
 CHAPTERS = subprocess.check_output([sys.executable, "-B", ROOT / "tests/docs/pages.py", ROOT, "chapters"], text=True)
 CREATE_EXTENSION = "sql -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION idempotency SCHEMA idempotency'"
 # The tests of Kafka and of the job queues mostly wait, so they run concurrently with the others.
-RECIPES = {"recipes": "--ignore test_kafka.py --ignore test_jobs.py", "kafka": "test_kafka.py"}
+RECIPES = {"recipes": "--ignore test_kafka.py --ignore test_jobs.py --ignore test_smtp.py", "kafka": "test_kafka.py"}
 NEED_CHROMIUM = 'need "${CHROMIUM:-chromium}" chromium'
 
 
@@ -54,9 +54,9 @@ def test_recipes(sh, database, seed, name):
 @pytest.mark.recipes
 @pytest.mark.one_version
 def test_jobs(sh, web, database):
-    """The conformance suite's environment has Celery, BullMQ and the compiled example."""
-    code = """need redis-server; need pgrep procps; cd tests/recipes
-              JOBS_DIST=$WEB_TREE/examples/jobs/dist in_web python3 -m pytest test_jobs.py"""
+    """The conformance suite's environment has Celery, BullMQ, Nodemailer, aiosmtpd and the compiled example."""
+    code = """need redis-server; need pgrep procps; need openssl; cd tests/recipes
+              JOBS_DIST=$WEB_TREE/examples/jobs/dist in_web python3 -m pytest test_jobs.py test_smtp.py"""
     sh.run(code, expect=r"\d passed")
 
 
