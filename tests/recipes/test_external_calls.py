@@ -1,16 +1,18 @@
 """docs/external-calls.md and docs/recovery.md: workers that record and take over attempts, and verdicts by hand."""
 
+import re
 from functools import partial
 
 import psycopg
 import pytest
 from faults import connect, count, expire_leases, failing, lost_commit_reply, overlap, value
 from manual import ROOT, Recipe, run
-from pg_idempotency import attempt
+from pg_idempotency import attempt, consume, once
 
 PAGE = "external-calls.md"
 EXAMPLE = ROOT / "examples/sql-attempts/README.md"
 WORKER = Recipe(PAGE, "A payment through a provider")
+OUTBOX = Recipe(PAGE, "An outbox")
 KEY = "'shop-7', 'charge:v1', 'order-1/1'"
 BEGIN = f"""SELECT token FROM idempotency.begin_attempt({KEY}, '{{"card": "a"}}') \\gset"""
 EXPIRE = "UPDATE idempotency.idempotency_record SET lease_until = now()"
@@ -137,7 +139,7 @@ def test_next_worker_resumes_after_a_crash(database):
 
 @pytest.mark.parametrize("repeatable", [True, False])
 def test_outbox_worker_crashes(database, repeatable):
-    recipe = Recipe(PAGE, "An outbox").define(database)
+    recipe = OUTBOX.define(database)
     run(database, [WORKER.find("configure_operation")] * repeatable + [recipe.find("run_sql_once")])
     take = recipe.between("UPDATE outbox", "begin_attempt")
     first = run(database, take)
@@ -156,15 +158,15 @@ def test_outbox_worker_crashes(database, repeatable):
 
 def test_outbox_is_emptied_despite_faults(database):
     """Each row is named after the fault of its first try. The unknown row comes first, and must not block the rest."""
-    recipe, charged = Recipe(PAGE, "An outbox").define(database), []
+    recipe, charged = OUTBOX.define(database), []
     keys = ["crash_after_call", "crash_before_attempt", "outage", "lost_commit_reply", "none"]
     faults = set(keys)
     for key in keys:
-        database.execute(recipe.find("run_sql_once").replace("k-1", key))
+        database.execute(recipe.find("run_sql_once").replace("k-1", key).replace("500", f'500, "name": "{key}"'))
 
     def work():
         row = run(database, [recipe.find("UPDATE outbox")])
-        key = row["request_key"]
+        key = row["request"]["name"]
         fault = key in faults and key
         faults.discard(key)
         if fault == "crash_before_attempt":
@@ -187,5 +189,47 @@ def test_outbox_is_emptied_despite_faults(database):
     for _ in keys * 2:
         work()
     assert sorted(charged) == sorted(keys)
-    for table in "outbox", "idempotency.idempotency_attention":
-        assert value(database, f"SELECT array_agg(request_key) FROM {table}") == ["crash_after_call"]
+    [left] = database.execute("SELECT * FROM outbox")
+    assert left.request["name"] == "crash_after_call"
+    assert value(database, "SELECT array_agg(request_key) FROM idempotency.idempotency_attention") == [left.request_key]
+
+
+def work_on_outbox(database: psycopg.Connection) -> dict[str, object]:
+    """Runs the worker on one row, which it must charge, and returns its variables."""
+    row = run(database, OUTBOX.between("UPDATE outbox", "begin_attempt"))
+    assert row["state"] == "acquired"
+    return run(database, OUTBOX.between("BEGIN", "COMMIT"), row)
+
+
+def test_outbox_charges_each_request(database: psycopg.Connection) -> None:
+    """Two operations share a key, two pairs have the same concatenation, and one key has the maximum length."""
+    request, charges = OUTBOX.define(database).find("run_sql_once"), set()
+    keys = [("deposit:v1", "k"), ("rest:v1", "k"), ("a:v1", "23"), ("a:v12", "3"), ("rest:v1", "k" * 255)]
+    for operation, key in keys:
+        database.execute(request.replace("place-order:v1", operation).replace("k-1", key))
+        charges.add(work_on_outbox(database)["provider_key"])
+    assert (len(charges), count(database, "outbox")) == (len(keys), 0)
+
+
+def test_queued_outbox_row_keeps_its_key(database: psycopg.Connection) -> None:
+    """The recipe of 0.11.0 queued the plain request key, and its worker crashed after the charge."""
+    OUTBOX.define(database)
+    queue = """INSERT INTO outbox VALUES ('shop-7', 'order-1', '{"cents": 500}')"""
+    first = run(database, [queue, *WORKER.between("configure_operation", "begin_attempt"), EXPIRE])
+    assert (work_on_outbox(database)["provider_key"], count(database, "outbox")) == (first["provider_key"], 0)
+
+
+def test_outbox_needs_a_current_request(database: psycopg.Connection) -> None:
+    insert = re.search(r"(?s)INSERT.*(?=(\$\$|'),)", OUTBOX.define(database).find("run_sql_once"))[0]
+
+    def enqueue(connection: psycopg.Connection) -> None:
+        connection.execute(insert.replace("$1", "'{}'"))
+
+    with pytest.raises(psycopg.errors.NotNullViolation):
+        consume(database, "place-order", "job-1", None, enqueue, commit=True)
+    with pytest.raises(psycopg.errors.NotNullViolation):
+        enqueue(database)
+    for _ in range(2):
+        once(database, "shop-7", "place-order:v1", "job-1", {}, enqueue, commit=True)
+    work_on_outbox(database)
+    assert count(database, "outbox") == 0

@@ -1,10 +1,11 @@
 """docs/messages.md, docs/moving-in.md, docs/jobs.md and their examples. See also test_transactions.py."""
 
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
-from faults import count, failing, overlap, trigger, value
+from faults import connect, count, failing, overlap, trigger, until, value, waiting
 from manual import ROOT, Consumer, Recipe, run
 from pg_idempotency import consume
 
@@ -124,3 +125,23 @@ def test_webhooks_in_any_order(database, rows):
         for event in order * 2:
             consume(database, str(subscriber), event, None, lambda one, event=event: one.execute(event), commit=True)
         assert value(database, "SELECT status FROM subscription") == "canceled"
+
+
+@pytest.mark.parametrize("rows", ["SELECT", "INSERT INTO subscription VALUES ('sub_1', 'incomplete', NULL)"])
+def test_slow_webhook_without_a_version(database: psycopg.Connection, rows: str) -> None:
+    """The subscription is canceled, and that event arrives, while the first handler waits for the API's response."""
+    lock, store = Recipe("jobs.md", "Webhooks").define(database).between("VALUES ('sub_1')", "UPDATE subscription")
+    database.execute(rows)
+
+    def fast(connection: psycopg.Connection) -> None:
+        run(connection, [lock, store.replace("active", "canceled")])
+
+    def slow(connection: psycopg.Connection) -> None:
+        connection.execute(lock)
+        second = threads.submit(consume, two, "webhook", "event-2", None, fast, commit=True)
+        until(lambda: second.done() or waiting(database))
+        connection.execute(store)
+
+    with connect() as one, connect() as two, ThreadPoolExecutor() as threads:
+        consume(one, "webhook", "event-1", None, slow, commit=True)
+    assert value(database, "SELECT status FROM subscription") == "canceled"
