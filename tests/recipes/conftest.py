@@ -34,18 +34,18 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("edition", ["extension"] if test.get_closest_marker("extension") else EDITIONS)
 
 
-@pytest.fixture(scope="session")
-def server():
+def on_server(statement: str, *arguments: object) -> int:
+    """Returns the statement's row count. It gets a new connection, because a test may have restarted the server."""
     with psycopg.connect(dbname="postgres", autocommit=True) as connection:
-        yield connection
+        return connection.execute(statement, arguments or None).rowcount
 
 
 class Database:
     """Creating and dropping a database takes longer than most tests, so it is emptied and reused where possible."""
 
-    def __init__(self, server, edition):
-        self.server, self.name = server, f"recipe_{uuid.uuid4().hex}"
-        server.execute(f"CREATE DATABASE {self.name}_template TEMPLATE template0")
+    def __init__(self, edition):
+        self.name = f"recipe_{uuid.uuid4().hex}"
+        on_server(f"CREATE DATABASE {self.name}_template TEMPLATE template0")
         with psycopg.connect(dbname=f"{self.name}_template") as connection:
             connection.execute(EDITIONS[edition])
             tables = [name for (name,) in connection.execute(TABLES)]
@@ -53,7 +53,7 @@ class Database:
         self.create()
 
     def create(self):
-        self.server.execute(f"CREATE DATABASE {self.name} TEMPLATE {self.name}_template STRATEGY file_copy")
+        on_server(f"CREATE DATABASE {self.name} TEMPLATE {self.name}_template STRATEGY file_copy")
         with psycopg.connect(dbname=self.name) as connection:
             self.catalog = self.empty(connection)
 
@@ -66,22 +66,22 @@ class Database:
 
     def reset(self):
         sessions = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = %s"
-        until(lambda: not self.server.execute(sessions, [self.name]).rowcount)
+        until(lambda: not on_server(sessions, self.name))
         with psycopg.connect(dbname=self.name) as connection:
             is_unchanged = self.empty(connection) == self.catalog
         if not is_unchanged:
-            self.server.execute(f"DROP DATABASE {self.name} WITH (FORCE)")
+            on_server(f"DROP DATABASE {self.name} WITH (FORCE)")
             self.create()
 
     def close(self):
         for name in (self.name, f"{self.name}_template"):
-            self.server.execute(f"DROP DATABASE {name} WITH (FORCE)")
+            on_server(f"DROP DATABASE {name} WITH (FORCE)")
 
 
 @pytest.fixture(scope="session")
-def databases(server):
+def databases():
     with ExitStack() as stack:
-        yield functools.cache(lambda edition: stack.enter_context(closing(Database(server, edition))))
+        yield functools.cache(lambda edition: stack.enter_context(closing(Database(edition))))
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import psycopg
+from manual import ROOT
 from psycopg.rows import namedtuple_row
 
 PATIENCE = 240
@@ -93,6 +94,17 @@ def paused(database, table, at_commit=False, when="true"):
 
 def expire_leases(database):
     database.execute("UPDATE idempotency.idempotency_record SET lease_until = now() WHERE lease_until > now()")
+
+
+@contextmanager
+def stopped_server() -> Iterator[None]:
+    """Stops the PostgreSQL server that the harness has started for these tests, and starts it after the block."""
+    assert "HARNESS_CLUSTER" in os.environ, "this test restarts its server; run it with make test TIER=recipes"
+    subprocess.run(["bash", "-c", ". tests/harness/scenario.sh; cluster_ctl stop -m fast -w"], cwd=ROOT, check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["bash", "tests/harness/restart.sh", "fast"], cwd=ROOT, check=True)
 
 
 @contextmanager

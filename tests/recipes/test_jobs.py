@@ -28,6 +28,7 @@ from faults import (
     lost_commit_reply,
     paused,
     reset,
+    stopped_server,
     trigger,
     until,
     value,
@@ -201,6 +202,16 @@ def disconnect_while_sending(script: list[Step], shop: Shop) -> None:
         shop.disconnect()
 
 
+def restart_while_sending(script: list[Step], shop: Shop) -> None:
+    """The provider responds while PostgreSQL is down. It stays down until the worker waits for it, or has given up."""
+    shop.script += script
+    warning = re.compile(f'waiting for the database.* key="{shop.mails[0]}"')
+    with shop.sending(), stopped_server():
+        shop.may_respond.set()
+        until(lambda: warning.search(shop.queue.log.read_text()) or shop.queue.outcome(shop.mails[0]))
+    shop.database = shop.stack.enter_context(connect())
+
+
 def kill_while_sending(shop: Shop) -> None:
     with shop.sending():
         shop.queue.kill()
@@ -252,6 +263,8 @@ FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str, str]]] = {
     "redirect_then_429": (partial(responses, [(True, 307), THROTTLED]), UNKNOWN),
     "disconnect_while_sending": (partial(disconnect_while_sending, []), DONE),
     "disconnect_then_429": (partial(disconnect_while_sending, [THROTTLED]), DONE),
+    "restart_after_sending": (partial(restart_while_sending, []), DONE),
+    "restart_after_429": (partial(restart_while_sending, [THROTTLED]), DONE),
     "kill_while_sending": (kill_while_sending, UNKNOWN),
     "kill_after_sending": (kill_after_sending, DONE),
     "shutdown_while_sending": (shutdown_while_sending, DONE),

@@ -53,8 +53,9 @@ def test_recipes(sh, database, seed, name):
 
 @pytest.mark.recipes
 @pytest.mark.one_version
-def test_jobs(sh, web, database):
+def test_jobs(sh, web, start_server):
     """The conformance suite's environment has Celery, BullMQ, Nodemailer, aiosmtpd and the compiled example."""
+    start_server()  # Not a shared server, because the tests restart it.
     code = """need redis-server; need pgrep procps; need openssl; cd tests/recipes
               JOBS_DIST=$WEB_TREE/examples/jobs/dist in_web python3 -m pytest test_jobs.py test_smtp.py"""
     sh.run(code, expect=r"\d passed")
