@@ -1,30 +1,9 @@
-"""docs/accounts.md. See also test_transactions.py."""
+"""docs/accounts.md. See also test_credits.py and test_transactions.py."""
 
 import psycopg
 import pytest
-from faults import connect, overlap, value
+from faults import overlap, value
 from manual import Recipe, run
-
-
-@pytest.mark.parametrize(("payee", "cents"), [("bob", 1001), ("bob", -1), ("ada", 1), ("nobody", 1)])
-def test_invalid_transfer(database, payee, cents):
-    recipe = Recipe("accounts.md", "A transfer between two accounts").define(database)
-    database.execute(recipe.find("INSERT INTO wallet"))
-    with pytest.raises(psycopg.IntegrityError):
-        database.execute(recipe.find("run_once").replace("bob", payee).replace("300", str(cents)))
-    assert value(database, "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet") == [1000, 0]
-
-
-def test_transfer_does_not_wait_for_a_row_that_refers_to_the_wallet(database):
-    """If it did, two transactions that each insert such a row before their transfer would deadlock."""
-    recipe = Recipe("accounts.md", "A transfer between two accounts").define(database)
-    database.execute(recipe.find("INSERT INTO wallet"))
-    database.execute("CREATE TABLE basket (payer text REFERENCES wallet); SET lock_timeout = '1s'")
-    with connect() as other, other.transaction():
-        other.execute("INSERT INTO basket VALUES ('ada')")
-        run(database, ["BEGIN", "INSERT INTO basket VALUES ('ada')", recipe.find("run_once"), "COMMIT"])
-        other.execute(recipe.find("run_once").replace("t-1", "t-2"))
-    assert value(database, "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet") == [400, 600]
 
 
 def test_debit_ignores_the_applications_table_account(database):

@@ -118,14 +118,6 @@ def test_two_operators_decide_once(database):
     assert value(database, stored) == {"booking": "AB12"}
 
 
-def test_verdict_for_an_outage_skips_running_requests(database):
-    recipe = Recipe("recovery.md", "Reconcile by hand")
-    crash, verdict = recipe.find("begin_attempt"), recipe.find("WITH outage")
-    database.execute(crash.replace("1 millisecond", "1 hour"))
-    database.execute(f"{EXPIRE} WHERE request_key <> 'k-1'")
-    assert [[row.request_key for row in database.execute(verdict)] for _ in range(2)] == [["k-2", "k-3"], []]
-
-
 def test_next_worker_resumes_after_a_crash(database):
     recipe = Recipe(EXAMPLE, "Checkpoints").define(database)
     variables = run(database, recipe.between("begin_attempt", "checkpoint_attempt"))

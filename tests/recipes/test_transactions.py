@@ -48,9 +48,9 @@ CASES = {
     "debit": account("Debit an account", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
     "credit": account("Process a message once", "consume_once", 2050, None, ("50)", "51)")),
     "transfer": Case(
-        Recipe("accounts.md", "A transfer between two accounts"), "run_once", "ledger", [700, 300],
-        ("ada", "transfer:v1", "t-1"), ("300", "301"), "SELECT array_agg(cents ORDER BY wallet_id) FROM wallet",
-        "INSERT INTO wallet VALUES ('ada', 1000), ('bob', 0)",
+        Recipe("accounts.md", "The ledger", "Purchases and transfers", "Try it"), "'t-1'", "ledger", [700, 1300],
+        ("1", "transfer:v1", "t-1"), ("300", "301"),
+        "SELECT array_agg(balance ORDER BY account_id) FROM idempotency.account", ACCOUNTS,
     ),
     "function": Case(REQUESTS, "run_once", "payment", 1, ("shop-7", "take-payment:v1", "order-1"), ("500", "501")),
     "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
