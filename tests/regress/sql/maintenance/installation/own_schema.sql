@@ -28,9 +28,6 @@ INSERT INTO public.account VALUES (1, 5);
 SELECT bank.debit_once(1, 'k2', 100);
 TABLE public.account;
 SELECT * FROM t.store('bank');
--- The extension cannot be moved to another schema.
-ALTER EXTENSION idempotency SET SCHEMA public;
-\echo :LAST_ERROR_SQLSTATE
 DROP EXTENSION idempotency;
 TABLE public.account;
 

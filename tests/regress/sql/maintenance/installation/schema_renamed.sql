@@ -14,6 +14,9 @@ INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,s}');
 SELECT bank.define_operation('pay:v1', max_key_bytes => 3);
 RESET ROLE;
+-- The extension cannot be moved to another schema.
+ALTER EXTENSION idempotency SET SCHEMA public;
+\echo :LAST_ERROR_SQLSTATE
 CREATE FUNCTION t.calls() RETURNS TABLE (n int, result text, code text, reason text) LANGUAGE sql AS $$
     SELECT v.n, a.result, a.code, a.reason
       FROM (VALUES
