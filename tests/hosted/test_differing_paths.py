@@ -31,7 +31,7 @@ COSTLY = {
     "deep_and_stored_large": (nested(100, leaf(items(5000))), nested(100, leaf(2))),
     "deep_and_retried_large": (nested(100, leaf(1)), nested(100, leaf(items(5000)))),
     "wide_array": (nested(1, ELEMENTS), nested(1, "'[]'")),
-    "wide_object": (nested(1, "'{}'"), nested(1, MEMBERS)),
+    "wide_object": (nested(1, MEMBERS), nested(1, f"{MEMBERS} - '1'")),
 }
 
 

@@ -137,7 +137,8 @@ DECLARE
     -- A stack of the n pairs of unequal values that remain to be searched.
     paths text[] := ARRAY[root]; olds jsonb[] := ARRAY[stored]; news jsonb[] := ARRAY[given];
     n integer := (stored <> given)::integer;
-    work_left int8 := LEAST(4000000 + 32 * (pg_column_size(olds)::int8 + pg_column_size(news)), 64000000);
+    -- Enough for 32 levels of an ordinary body, or for an array of 300,000 IDs, which takes about a second.
+    work_left int8 := LEAST(4000000 + 32 * (pg_column_size(olds)::int8 + pg_column_size(news)), 160000000);
     path text; old jsonb; new jsonb; is_object boolean; are_containers boolean;
     nested_paths text[]; nested_olds jsonb[]; nested_news jsonb[]; r record;
 BEGIN
