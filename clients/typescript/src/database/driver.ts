@@ -50,7 +50,7 @@ export const isCustomDriver = (database: object): boolean =>
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   // A subclass of Prisma's client can be a Driver. The member for a model named Transaction is not a function.
   if (isPrisma<Tx>(database) && typeof (database as Partial<Driver<Tx>>).transaction !== 'function') {
-    return { transaction: (work) => prismaTransaction(database, work) };
+    return checked<Tx>({ transaction: (work) => prismaTransaction(database, work) });
   }
   if (isNodePostgres(database)) {
     const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
@@ -70,7 +70,8 @@ const QUERY_TIMEOUT =
 
 /**
  * Wraps a presumed driver, to reject it unless it calls `work` with a query function. The clients of Kysely, Prisma 8
- * and other ORMs also have a method named `transaction`.
+ * and other ORMs also have a method named `transaction`. Also warns of `query_timeout`, because only the ORM can close
+ * the connection.
  */
 const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
   async transaction(work) {

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
+import { inspect } from 'node:util';
+import { PrismaPg } from '@prisma/adapter-pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import pg from 'pg';
 import { consume } from 'pg-idempotency';
@@ -9,6 +11,7 @@ import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { admin, connection, count, insert, newPool } from '../support/database.js';
 import { assertWarning, collectWarnings } from '../support/warnings.js';
 import { openLibraries } from './objects.js';
+import { PrismaClient } from './prisma/client/index.js';
 
 const LOCK = 'SELECT pg_advisory_xact_lock(1)';
 const { query } = pg.Client.prototype;
@@ -17,6 +20,10 @@ const LIBRARIES = {
   Knex: [({ knexDriver }) => knexDriver, (tx, text) => tx.raw(text)],
   TypeORM: [({ typeormDriver }) => typeormDriver, (tx, text) => tx.query(text)],
   Drizzle: [({ pool }) => fromDrizzle(drizzle(pool)), (tx, text) => tx.execute(text)],
+  Prisma: [
+    ({ pool }) => new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions: { maxWait: 60_000 } }),
+    (tx, text) => tx.$executeRawUnsafe(text),
+  ],
   'node-postgres': [({ pool }) => pool, (tx, text) => tx.query(text)],
 };
 
@@ -57,7 +64,7 @@ for (const [name, [choose, execute]] of Object.entries(LIBRARIES)) {
     const [database, warnings, id] = [await open(t, choose), collectWarnings(t), randomUUID()];
     const deliver = (work) => consume(database, 'jobs', id, null, work);
     const blocked = (tx) => execute(tx, 'SET LOCAL statement_timeout = 200').then(() => execute(tx, LOCK));
-    await whileLocked(() => assert.rejects(deliver(blocked), (error) => (error.cause ?? error).code === '57014'));
+    await whileLocked(() => assert.rejects(deliver(blocked), (error) => inspect(error).includes('57014')));
     assert.deepEqual([await deliver((tx) => execute(tx, insert(id))), await count(id), warnings], [true, 1, []]);
   });
 }
