@@ -98,7 +98,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// `subscriber` names the consumer, and `id` is the same on every delivery. Each has 1 to 255 bytes.
+    /// `subscriber` names one handler, and `id` is the same on every delivery. Each has 1 to 255 bytes.
     pub fn new(subscriber: impl Into<String>, id: impl Display) -> Self {
         Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
     }
