@@ -185,13 +185,15 @@ BEGIN ATOMIC
       JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
     HAVING count(*) > 0
     UNION ALL
-    -- Without these triggers, open sessions keep their cached grants and contracts. R means ENABLE REPLICA.
-    SELECT c.relname::text, format('trigger "%s" is disabled', t.tgname), NULL,
+    -- Without these triggers, open sessions keep their cached grants and contracts. A plain ENABLE TRIGGER is not
+    -- enough for changes that arrive by logical replication.
+    SELECT c.relname::text, format('trigger "%s" is %s', t.tgname,
+               CASE t.tgenabled WHEN 'D' THEN 'disabled' ELSE 'not set to ENABLE ALWAYS' END), NULL,
            format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I;', c.oid::regclass, t.tgname)
       FROM pg_extension AS e
       JOIN pg_class AS c ON c.relnamespace = e.extnamespace
       JOIN pg_trigger AS t ON t.tgrelid = c.oid
-     WHERE e.extname = 'idempotency' AND t.tgenabled IN ('D', 'R')
+     WHERE e.extname = 'idempotency' AND t.tgenabled <> 'A'
        AND t.tgname ~ '^idempotency_(grant|contract)_(changed|truncated|change_received)$'
     UNION ALL
     -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.

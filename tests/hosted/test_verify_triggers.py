@@ -48,13 +48,13 @@ def test_disabled_triggers_on_grants_and_contracts(tenant, edition):
             FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
         ALTER TABLE idempotency_grant DISABLE TRIGGER USER;
         ALTER TABLE idempotency_grant_change DISABLE TRIGGER USER;
-        ALTER TABLE operation_contract DISABLE TRIGGER USER, ENABLE REPLICA TRIGGER idempotency_contract_changed"""
+        ALTER TABLE operation_contract DISABLE TRIGGER USER, ENABLE TRIGGER idempotency_contract_changed"""
     assert tenant("-c", set_up) == ""
     assert tenant("-c", PROBLEMS).splitlines() == [
         'idempotency_grant|trigger "idempotency_grant_changed" is disabled',
         'idempotency_grant|trigger "idempotency_grant_truncated" is disabled',
         'idempotency_grant_change|trigger "idempotency_grant_change_received" is disabled',
-        'operation_contract|trigger "idempotency_contract_changed" is disabled',
+        'operation_contract|trigger "idempotency_contract_changed" is not set to ENABLE ALWAYS',
         'operation_contract|trigger "idempotency_contract_truncated" is disabled',
     ]
     repair(tenant)
