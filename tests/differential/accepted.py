@@ -4,9 +4,10 @@ The rest of such a schedule is not compared, so each function requires the cause
 the differences in docs/locks.md and docs/reference-sql-edition.md.
 """
 
+import json
 import re
 
-from sessions import WAITS, Step
+from sessions import SESSIONS, WAITS, Step
 
 
 class Difference:
@@ -16,19 +17,23 @@ class Difference:
         self.implementation, self.timeout, self.steps = implementation, timeout, steps
         self.session = next(session for session in results if results[session] != steps[-1].results[session])
         self.expected, self.actual = steps[-1].results[self.session], results[self.session]
-        self.statement = self.transaction(self.session)[-1]
-        self.others = {step.session for step in steps} - {self.session}
-        # The statement of another session that was already waiting.
-        self.waiting = "".join(self.transaction(it)[-1] for it in set(results) - {self.session, steps[-1].session})
+        latest = {step.session: step.statement for step in steps}
+        self.statement = latest.get(self.session, "")
+        # Another session that was already waiting, and its statement.
+        self.waiter = next((it for it in results if it not in (self.session, steps[-1].session, None)), None)
+        self.waiting = latest.get(self.waiter, "")
 
     def transaction(self, session: int | None) -> list[str]:
-        """The statements of a session since its last BEGIN, COMMIT or ROLLBACK, inclusive."""
+        """The statements of a session's open transaction block, if any."""
         statements = []
         for step in self.steps:
             if step.session == session:
                 is_boundary = step.statement in ("BEGIN", "COMMIT", "ROLLBACK")
                 statements = [step.statement] if is_boundary else [*statements, step.statement]
-        return statements
+        return statements if "BEGIN" in statements else []
+
+    def other_transactions(self, session: int | None) -> list[str]:
+        return [statement for other in SESSIONS if other != session for statement in self.transaction(other)]
 
 
 def moved_account(statement: str) -> str | None:
@@ -46,11 +51,12 @@ def message_ids(statement: str) -> set[str]:
 
 def direct_access_refuses_despite_for_update(it: Difference) -> bool:
     """An insufficient debit or an overflowing credit fails at once. In SQL, the foreign key's check waits first."""
-    return (
-        it.implementation == "direct"
-        and (it.expected, it.actual) in [(WAITS, "P0001"), (WAITS, "22003")]
-        and any(locks_account_of(it.statement, lock) for other in it.others for lock in it.transaction(other))
-    )
+    is_locked = any(locks_account_of(it.statement, lock) for lock in it.other_transactions(it.session))
+    if (it.implementation, it.expected) != ("direct", WAITS) or not is_locked:
+        return False
+    balance = json.loads(it.steps[-1].results[None])[moved_account(it.statement)]
+    amount = int(it.statement.split()[-1].rstrip(")"))
+    return (it.actual == "P0001" and amount > balance) or (it.actual == "22003" and balance + amount >= 2**63)
 
 
 def direct_access_does_not_block_for_update(it: Difference) -> bool:
@@ -64,10 +70,12 @@ def direct_access_does_not_block_for_update(it: Difference) -> bool:
 
 def sql_edition_batch_holds_lower_ids(it: Difference) -> bool:
     """With a timeout, only the extension's batch waits before it inserts."""
+    batch = message_ids(it.waiting)
+    awaited = {held for call in it.other_transactions(it.waiter) for held in message_ids(call)} & batch
     return (
         (it.implementation, it.actual) == ("sql_edition", WAITS)
         and bool(it.timeout)
-        and any(shared < max(message_ids(it.waiting)) for shared in message_ids(it.waiting) & message_ids(it.statement))
+        and any(wanted < held for wanted in batch & message_ids(it.statement) for held in awaited)
     )
 
 
@@ -85,7 +93,7 @@ def sql_edition_waits_past_a_savepoint(it: Difference) -> bool:
 
 def sql_edition_checks_the_account_first(it: Difference) -> bool:
     """A credit to a missing account fails at once, even if another transaction holds the message ID."""
-    is_missing = moved_account(it.statement) == "3"
+    is_missing = "consume_once" in it.statement and moved_account(it.statement) == "3"
     return is_missing and (it.implementation, it.expected, it.actual) == ("sql_edition", WAITS, "23503")
 
 

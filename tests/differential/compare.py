@@ -40,6 +40,7 @@ def compare(workload: str, timeout: str, first_seed: str, schedules: str, *imple
             counts[exception] += 1
     print(dict(counts))
     assert counts[WAITS if can_wait else "55P03"], "no calls collided"
+    assert sum(counts[accepts.__name__] for accepts in ACCEPTED) < int(schedules) / 4, "too many schedules ended early"
     assert not any(result.startswith(("42", "XX")) for result in counts), "a statement failed in every implementation"
 
 

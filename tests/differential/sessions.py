@@ -24,7 +24,7 @@ class Step(NamedTuple):
     """None for a final step that reads a table."""
     statement: str
     results: dict[int | None, str]
-    """The rows, the SQLSTATE or WAITS of this session, and of a session that was waiting."""
+    """The rows, the SQLSTATE or WAITS of this session, and of a waiting one. None has the committed data."""
 
 
 class Sessions:
@@ -59,6 +59,8 @@ class Sessions:
             self.connections[session].pgconn.send_query(statement.encode())
             results = {active: self._result(active) for active in [session, *self.waiting]}
             self.waiting = [active for active, result in results.items() if result == WAITS]
+            if self.waiting:
+                results[None] = self.ask("SELECT jsonb_object_agg(account_id, balance)::text FROM account")
             steps.append(Step(session, statement, results))
         for table, columns in TABLES.items():
             query = f"SELECT ARRAY(SELECT ({columns})::text FROM {table} ORDER BY 1)"
