@@ -10,6 +10,7 @@ from psycopg import Connection, errors
 
 OUTAGE = Recipe("recovery.md", "After an outage")
 CHOSEN = Recipe("reference-recovery.md", "Reconcile chosen keys")
+RECOVERABLE = "idempotency.find_recoverable_attempts"
 KEYS = [f"k-{number:02}" for number in range(40)]
 
 
@@ -60,6 +61,16 @@ def test_outage_with_mixed_outcomes(database: Connection, operator: Connection) 
     operator.execute("ALTER TABLE not_executed RENAME provider_key TO reference")
     with pytest.raises(errors.UndefinedColumn):
         operator.execute(release)
+
+
+def test_outage_beyond_one_page(database: Connection, operator: Connection) -> None:
+    crash(database, KEYS)
+    report(operator, KEYS[15:])
+    page, released = "10", []
+    while rows := operator.execute(f"SELECT * FROM {RECOVERABLE}('http:v1', '0', {page})").fetchall():
+        released += printed(operator, OUTAGE.find("WITH outage").replace("10000", page))
+        page = f"10, '{rows[-1].scope}', '{rows[-1].request_key}'"
+    assert released == begin(database, KEYS) == KEYS[15:]
 
 
 @pytest.mark.parametrize("recipe", [OUTAGE, CHOSEN], ids=["outage", "chosen"])
