@@ -43,9 +43,8 @@ async function transact<Tx extends Executor, T>(
   let shared: SharedTransaction | undefined;
   // If BEGIN fails, Drizzle never releases its client, so each dead connection would shrink the pool permanently.
   let release: PoolClient['release'] | undefined;
-  const observed = observeConnect(db, pool, (client) => (release = client.release.bind(client)));
-  try {
-    const result = await observed.transaction((tx) => {
+  const begin = () =>
+    db.transaction((tx) => {
       release = undefined;
       const session = sessionOf(tx);
       if (!session) return work(tx, (text, values) => execute(tx, text, values));
@@ -54,6 +53,8 @@ async function transact<Tx extends Executor, T>(
         work(derive(tx, { session: derive(session, { client }) }), query),
       );
     });
+  try {
+    const result = await observeConnect(db, pool, begin, (client) => (release = client.release.bind(client)));
     shared?.close(true);
     return result;
   } catch (error) {
@@ -71,16 +72,25 @@ async function transact<Tx extends Executor, T>(
 const derive = <T extends object>(base: T, members: object): T =>
   Object.create(base, Object.getOwnPropertyDescriptors(members)) as T;
 
-/** Returns a view of `db` that reports each client that it takes from its pool. */
-function observeConnect<Db extends object>(db: Db, pool: Pool | undefined, onClient: (client: PoolClient) => void): Db {
+/**
+ * Calls `begin`, and reports the client that Drizzle requests before its first await. This changes the session itself
+ * until then, because the methods of withReplicas() would ignore a view of `db`.
+ */
+function observeConnect<T>(db: object, pool: Pool | undefined, begin: () => T, onClient: (it: PoolClient) => void): T {
   const { session } = db as { session?: { client?: unknown } };
-  if (!pool || session?.client !== pool) return db;
+  if (!pool || session?.client !== pool) return begin();
   const connect = async () => {
     const client = await pool.connect();
     onClient(client);
     return client;
   };
-  return derive(db, { session: derive(session, { client: derive(pool, { connect }) }) });
+  // Drizzle calls query() on a pool of another copy of pg, and that needs the pool's own connect().
+  session.client = derive(pool, { connect, query: pool.query.bind(pool) });
+  try {
+    return begin();
+  } finally {
+    session.client = pool;
+  }
 }
 
 /** Returns the transaction's session if it uses node-postgres. Drizzle has no public way to its client. */

@@ -1,0 +1,33 @@
+// How fromDrizzle() takes and returns the clients of a pool. That depends on private members of Drizzle.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { drizzle } from 'drizzle-orm/node-postgres';
+import { withReplicas } from 'drizzle-orm/pg-core';
+import { drizzle as oldestDrizzle } from 'drizzle-orm-oldest/node-postgres';
+import { attempt } from 'pg-idempotency';
+import { fromDrizzle } from 'pg-idempotency/drizzle';
+import otherPg from 'pg-oldest';
+import { connection, newPool } from './support/database.js';
+import { startOutageProxy } from './support/outage.js';
+
+const book = (db, provider) => attempt(fromDrizzle(db), randomUUID(), 'book:v1', 'k', {}, provider);
+
+for (const [kind, wrap] of Object.entries({
+  database: (db) => db,
+  withReplicas: (db) => withReplicas(db, [db]),
+  proxy: (db) => new Proxy(db, {}),
+})) {
+  test(`${kind}: a client whose BEGIN fails leaves the pool`, async () => {
+    const proxy = await startOutageProxy();
+    const pool = newPool(proxy.connection);
+    const { response } = await book(wrap(drizzle(pool)), () => (proxy.fail(), 'paid'));
+    assert.deepEqual([response, pool.totalCount - pool.idleCount], ['paid', 0]);
+  });
+}
+
+test('Drizzle can query a pool that it does not recognize as one', { timeout: 60_000 }, async (t) => {
+  const pool = new otherPg.Pool(connection);
+  t.after(() => void pool.end());
+  assert.equal((await book(oldestDrizzle(pool), () => 'paid')).response, 'paid');
+});
