@@ -75,9 +75,13 @@ impl<'a> Wait<'a> {
         loop {
             let remaining = self.limit.saturating_sub(self.start.elapsed());
             let error = match result {
-                Err(error) if (self.may_retry)(&error) && !self.pool.is_closed() && !remaining.is_zero() => error,
+                Err(error) if (self.may_retry)(&error) && !self.pool.is_closed() => error,
                 result => return result,
             };
+            if remaining.is_zero() {
+                self.has_expired = true;
+                return Err(error);
+            }
             self.begin(outcome);
             let retry = async {
                 sleep(pause).await;

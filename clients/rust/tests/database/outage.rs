@@ -95,6 +95,23 @@ async fn wait_ends_with_the_lease() {
     assert_eq!((error.response::<String>().as_deref(), log.count("has no outcome")), (Some("ch_1"), 1));
 }
 
+/// With refused connections, every try lasts for the pool's `acquire_timeout`.
+#[tokio::test]
+async fn first_try_that_outlasts_the_wait_is_the_last() {
+    let database = Database::new(1).await;
+    let (proxy, lease) = (Proxy::new(&database).await, Duration::from_millis(100));
+    let (log, _guard) = Log::capture_up_to(tracing::Level::DEBUG);
+    let call = async |_| {
+        proxy.fail();
+        // This blocks the test's only thread during the first try.
+        tokio::spawn(async move { std::thread::sleep(lease) });
+        provider("completed")
+    };
+    let error = attempt(&proxy.pool, key("k").lease(lease), &(), call, async |_, _| Ok(())).await.unwrap_err();
+    assert_eq!(error.response::<String>().as_deref(), Some("ch_1"));
+    assert_eq!((log.count("could not end the attempt"), log.count("has no outcome")), (0, 1));
+}
+
 #[tokio::test]
 async fn other_failures_do_not_wait() {
     let database = Database::new(1).await;

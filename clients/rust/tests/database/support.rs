@@ -229,13 +229,14 @@ pub struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
     pub fn capture() -> (Self, tracing::subscriber::DefaultGuard) {
+        Self::capture_up_to(tracing::Level::INFO)
+    }
+
+    pub fn capture_up_to(level: tracing::Level) -> (Self, tracing::subscriber::DefaultGuard) {
         // With a single subscriber, tracing caches the interest of whichever thread logs first.
         let _ = tracing::subscriber::set_global_default(tracing_subscriber::fmt().with_writer(std::io::sink).finish());
-        let log = Self::default();
-        (
-            log.clone(),
-            tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(move || log.clone()).finish()),
-        )
+        let (log, builder) = (Self::default(), tracing_subscriber::fmt().with_max_level(level));
+        (log.clone(), tracing::subscriber::set_default(builder.with_writer(move || log.clone()).finish()))
     }
 
     pub fn count(&self, text: &str) -> usize {
