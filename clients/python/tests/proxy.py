@@ -1,6 +1,7 @@
 """A loopback proxy for the test server that records each round trip, and can lose a reply or go down."""
 
 import os
+import re
 import select
 import socket
 import socketserver
@@ -79,7 +80,8 @@ class Relay(socketserver.BaseRequestHandler):
         elif kind in (b"Q", b"B"):
             self.statements.append(fields[0].decode() if kind == b"Q" else self.prepared[fields[1]])
         if kind in (b"Q", b"S", b"H"):
-            if self.server.lose and any(self.server.lose in statement for statement in self.statements):
+            # "COMMIT" must not match BEGIN ISOLATION LEVEL READ COMMITTED, which SQLAlchemy 2.0.0 sends with asyncpg.
+            if (lose := self.server.lose) and any(re.search(rf"{lose}\b", text) for text in self.statements):
                 self.server.lose, self.is_doomed = None, True
             self.server.round_trips.append(self.statements)
             self.statements = []
