@@ -33,7 +33,7 @@ def send(message: EmailMessage) -> Result:
             smtp.starttls(context=ssl.create_default_context())
             smtp.login(USER, PASSWORD)
             smtp.send_message(message)
-    except OSError as error:  # Includes the errors of smtplib and ssl.
+    except (OSError, UnicodeError) as error:  # The errors of smtplib and ssl, and that for a non-ASCII password.
         # Only an unknown mailbox is final. Another 5xx can mean a used-up quota.
         if isinstance(error, smtplib.SMTPRecipientsRefused):
             [(_, text)] = error.recipients.values()

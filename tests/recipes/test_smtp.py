@@ -110,6 +110,15 @@ def test_outage_and_untrusted_server_are_retried(job: Job, port: int, tls: ssl.S
         check_sent_once(job, mailbox)
 
 
+@pytest.mark.parametrize("deliver", [smtplib], indirect=True)
+def test_non_ascii_password_is_retried(deliver: Deliver, mailbox: Mailbox, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SMTP_PASSWORD", "sécret")
+    job_id = uuid.uuid4().hex
+    with smtplib() as misconfigured:
+        assert misconfigured(job_id, MAIL) == "NotPerformedError"
+    check_sent_once(partial(deliver, job_id, MAIL), mailbox)
+
+
 @pytest.mark.parametrize("fault", [DROP, STALL, "garbled"])
 def test_lost_response_to_the_message_is_unknown(job: Job, mailbox: Mailbox, fault: str) -> None:
     deliver_with_fault(job, mailbox, "message", fault)
