@@ -7,6 +7,7 @@ import type { Driver } from './database/driver.js';
 import { ConfigurationError } from './database/errors.js';
 import { callbackTransaction, driverPools, supervise } from './database/shared-transaction/callback.js';
 import type { SharedTransaction } from './database/shared-transaction/transaction.js';
+import { warnOnce } from './support/warnings.js';
 
 interface Executor {
   // Drizzle's types for ES modules and for CommonJS are incompatible, so this declaration must not name either.
@@ -97,6 +98,12 @@ function observeConnect<T>(db: object, pool: Pool | undefined, begin: () => T, o
 function sessionOf(tx: object): { client: ClientBase } | undefined {
   const { session } = tx as { session?: { client: ClientBase } };
   if (session?.client && 'processID' in session.client) return session;
+  if (session?.client && isPool(session.client)) {
+    warnOnce(
+      'Drizzle does not recognize this pool, so its transactions are not atomic, and concurrent calls can lose or ' +
+        'repeat work; install only one copy of pg, or update drizzle-orm',
+    );
+  }
   if (session?.client || tx.constructor.name !== 'NodePgTransaction') return undefined;
   throw new ConfigurationError('fromDrizzle() does not support this release of drizzle-orm; pass its pool instead');
 }

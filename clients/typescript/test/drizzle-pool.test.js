@@ -26,8 +26,12 @@ for (const [kind, wrap] of Object.entries({
   });
 }
 
-test('Drizzle can query a pool that it does not recognize as one', { timeout: 60_000 }, async (t) => {
+test('a pool that Drizzle does not recognize works, with a warning', { timeout: 60_000 }, async (t) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
   const pool = new otherPg.Pool(connection);
   t.after(() => void pool.end());
   assert.equal((await book(oldestDrizzle(pool), () => 'paid')).response, 'paid');
+  const warnings = mock.calls.filter((call) => /does not recognize/.test(call.arguments[0]));
+  // With the oldest libraries, there is only one copy of pg.
+  assert.equal(warnings.length, process.env.OLDEST ? 0 : 1);
 });
