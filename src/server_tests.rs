@@ -100,6 +100,7 @@ mod tests {
         include_str!("../tests/upgrade/0.9.0/idempotency--0.9.0.sql"),
         include_str!("../tests/upgrade/0.10.0/idempotency--0.10.0.sql"),
         include_str!("../tests/upgrade/0.11.0/idempotency--0.11.0.sql"),
+        include_str!("../tests/upgrade/0.12.0/idempotency--0.12.0.sql"),
     ];
 
     /// Creates the C functions of an earlier release's install script in a new schema, alongside the current extension.
