@@ -1,4 +1,4 @@
-"""Connections through a proxy that imitates a restart of the database."""
+"""Connections through a proxy that imitates a restart or a switchover of the database."""
 
 import asyncio
 import logging
@@ -42,8 +42,12 @@ class Outage(logging.Handler):
         self.wire.is_down = True
         self.wire.disconnect()
 
+    def begin_read_only(self) -> None:
+        self.wire.is_read_only = True
+        self.wire.disconnect()
+
     def end(self) -> None:
-        self.wire.is_down = False
+        self.wire.is_down = self.wire.is_read_only = False
 
     def emit(self, record: logging.LogRecord) -> None:
         if WAITING in record.getMessage():

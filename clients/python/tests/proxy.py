@@ -25,6 +25,8 @@ class Proxy(socketserver.ThreadingTCPServer):
         """The server runs the next statement that contains this text, but the client is disconnected instead."""
         self.is_down = False
         """New connections are closed at once."""
+        self.is_read_only = False
+        """New sessions are read-only."""
         self.clients: set[socket.socket] = set()
 
     def disconnect(self) -> None:
@@ -53,7 +55,8 @@ class Relay(socketserver.BaseRequestHandler):
         with connect(*self.server.upstream) as upstream, suppress(ConnectionError):
             while int.from_bytes((startup := self.read_message())[4:8]) in ENCRYPTION_REQUESTS:
                 self.request.sendall(b"N")
-            upstream.sendall(startup)
+            startup = startup[4:-1] + b"default_transaction_read_only\0on\0" * self.server.is_read_only + b"\0"
+            upstream.sendall((len(startup) + 4).to_bytes(4) + startup)
             while True:
                 if upstream not in select.select([self.request, upstream], [], [])[0]:
                     kind, message = self.read(1), self.read_message()

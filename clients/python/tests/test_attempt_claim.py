@@ -15,7 +15,6 @@ from sqlalchemy.orm import Session
 from test_core import never, raising, subject  # noqa: F401
 
 # ruff: noqa: F811
-ORMS = ["django", "sqlalchemy", "sqlalchemy session", "async sqlalchemy", "async sqlalchemy session"]
 DRIVER_ERRORS = django.db.Error, sqlalchemy.exc.DBAPIError
 
 
@@ -44,8 +43,9 @@ def lose_claim(subject, wire, operation):
         subject.attempt(never, operation)
 
 
-@pytest.mark.parametrize("subject", ORMS, indirect=True)
+@pytest.mark.parametrize("subject", ["sqlalchemy", "async sqlalchemy"], indirect=True)
 def test_lost_claim_is_released(proxied, wire, logged):
+    """tests/sweep covers sessions and Django."""
     lose_claim(proxied, wire, "book:v1")
     assert proxied.attempt(lambda run: [run.number, run.may_have_acted], "book:v1").response == [2, False]
     assert logged("") == []
@@ -66,31 +66,6 @@ def test_claim_of_another_worker_is_not_released(proxied, wire, logged):
     with pytest.raises(package.InProgressError):
         proxied.attempt(never, "book:v1")
     assert logged("") == []
-
-
-@pytest.mark.parametrize("subject", ["django", "sqlalchemy session"], indirect=True)
-def test_connection_that_is_lost_before_a_later_run_starts(proxied, wire):
-    with pytest.raises(package.NotPerformedError):
-        proxied.attempt(raising(package.NotPerformedError), "book:v1")
-    wire.lose = "may_have_acted"
-    with pytest.raises(DRIVER_ERRORS):
-        proxied.attempt(never, "book:v1")
-    assert proxied.attempt(lambda run: run.may_have_acted, "book:v1").response is False
-
-
-@pytest.mark.parametrize("subject", ["django"], indirect=True)
-def test_connection_that_is_lost_while_the_provider_does_nothing(proxied):
-    """Unlike a session, Django keeps its connection during the callback."""
-
-    def unreachable(_):
-        with proxied.connection.cursor() as cursor:
-            cursor.execute("SELECT pg_backend_pid()")
-            proxied.database.execute("SELECT pg_terminate_backend(%s, 60000)", cursor.fetchone())
-        raise package.NotPerformedError
-
-    with pytest.raises(package.NotPerformedError):
-        proxied.attempt(unreachable, "book:v1")
-    assert proxied.attempt(lambda run: run.may_have_acted, "book:v1").response is False
 
 
 @pytest.mark.parametrize("second_try", [ConnectionResetError, package.UnavailableError])

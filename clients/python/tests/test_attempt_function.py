@@ -6,7 +6,6 @@ from functools import partial
 
 import django.db
 import pg_idempotency as package
-import psycopg
 import pytest
 from test_core import never, subject  # noqa: F401
 
@@ -37,37 +36,11 @@ def test_response_that_is_not_json(subject):
     assert (raised.value.response, subject.select(FIND)) == (response, "unknown")
 
 
-def test_connection_that_is_lost_during_the_call(subject, disconnect):
-    def book():
-        return subject.attempt(lambda _: disconnect() or "AB12", "book:v1", record=subject.write)
-
-    if "sqlalchemy" in subject.kind or subject.kind == "django":
-        assert book() == package.Outcome("completed", False, "AB12", 200)
-        assert (subject.select(FIND), subject.count()) == ("completed", 1)
-    else:
-        with pytest.raises(package.ResponseNotStoredError, match="the provider was called") as raised:
-            book()
-        assert (raised.value.response, subject.count()) == ("AB12", 0)
-
-
 @pytest.mark.parametrize("subject", ["sqlalchemy session", "async sqlalchemy session"], indirect=True)
 def test_uncommitted_writes_of_the_callback_are_not_lost_silently(subject, disconnect):
     with pytest.raises(package.ResponseNotStoredError) as raised:
         subject.attempt(lambda _: subject.write() and disconnect() or "AB12", "book:v1")
     assert (raised.value.response, subject.select(FIND), subject.count()) == ("AB12", "unknown", 0)
-
-
-@pytest.mark.parametrize("subject", ["sqlalchemy"], indirect=True)
-def test_lost_confirmation_does_not_repeat_record(subject, monkeypatch):
-    def commit(connection):
-        connection.commit()
-        if subject.count():
-            monkeypatch.undo()
-            raise psycopg.OperationalError("the connection is lost")
-
-    monkeypatch.setattr(subject.connection.dialect, "do_commit", commit)
-    assert not subject.attempt(lambda _: "AB12", "book:v1", record=subject.write).replayed
-    assert subject.count() == 1
 
 
 def test_record_after_a_callback_that_has_used_the_connection(subject):

@@ -1,4 +1,4 @@
-"""A worker that knows the outcome stores it, even if the database is briefly unavailable."""
+"""A worker that knows the outcome stores it, even if the database is briefly unavailable. See also tests/sweep."""
 
 import asyncio
 from types import SimpleNamespace
@@ -21,6 +21,7 @@ from test_core import never, raising
 SESSION, ASYNC_SESSION = "sqlalchemy session psycopg", "async sqlalchemy session asyncpg"
 BOOKED = Outcome("completed", False, "AB12", 200)
 endings = pytest.mark.parametrize("ending", ["response", "record", "release"])
+faults = pytest.mark.parametrize("fault", ["begin", "begin_read_only"])
 
 
 def on(*kinds):
@@ -69,8 +70,9 @@ def assert_not_stored(worker, ending, result):
 
 
 @endings
-def test_outcome_outlasts_an_outage(worker, outage, logged, ending):
-    assert_stored(worker, ending, book(worker, ending, outage.begin))
+@faults
+def test_outcome_outlasts_an_outage(worker, outage, logged, ending, fault):
+    assert_stored(worker, ending, book(worker, ending, getattr(outage, fault)))
     outcome = "released" if ending == "release" else "completed"
     fields = f'operation="book:v1" scope="{worker.scope}" key="k" outcome="{outcome}"'
     assert logged("") == [f"waiting for the database to store an outcome: {fields}"]
@@ -98,16 +100,10 @@ def test_callback_that_has_closed_its_connection(worker, outage, ending):
     assert_stored(worker, ending, book(worker, ending, lambda: (worker.connection.close(), outage.begin())))
 
 
-@on("django", SESSION)
+@on(SESSION)
 def test_refusal_outlasts_an_outage(worker, outage, logged):
     result = worker.attempt(lambda _: outage.begin() or package.Result("full", 422, refused=True), record=never)
     assert (result, len(logged('outcome="refused"'))) == (Outcome("refused", False, "full", 422), 1)
-
-
-@on("django")
-def test_lost_confirmation_is_no_replay(worker, wire):
-    wire.lose = "complete_attempt"
-    assert (book(worker, "response", lambda: None), wire.lose) == (BOOKED, None)
 
 
 @on(SESSION)
@@ -140,12 +136,13 @@ def test_record_that_has_started_gets_no_further_run(worker, outage, wire, fault
 
 @on(*DJANGO, SESSION, ASYNC_SESSION)
 @pytest.mark.parametrize(("ending", "lease", "limit"), [("response", 7200, 30), ("record", 9, 9), ("release", 9, 9)])
-def test_wait_is_limited(worker, outage, monkeypatch, logged, ending, lease, limit):
+@faults
+def test_wait_is_limited(worker, outage, monkeypatch, logged, ending, lease, limit, fault):
     pauses, outage.on_wait = [], lambda: None
     clock = SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses))
     for module, name in (connection, "time"), (connection, "asyncio"), (retry, "time"):
         monkeypatch.setattr(module, name, clock)
-    assert_not_stored(worker, ending, book(worker, ending, outage.begin, lease=lease))
+    assert_not_stored(worker, ending, book(worker, ending, getattr(outage, fault), lease=lease))
     assert (sum(pauses), len(logged(WAITING)), len(logged("has no outcome"))) == (pytest.approx(limit), 1, 1)
 
 
@@ -308,9 +305,10 @@ def test_grace_also_limits_record_in_a_canceled_task(worker, outage, monkeypatch
         ("fastapi", "asyncpg", "attempt_pool"),
     ],
 )
-def test_outcome_of_a_route_outlasts_an_outage(case, outage, logged, framework, driver, pool, is_released):
+@faults
+def test_outcome_of_a_route_outlasts_an_outage(case, outage, logged, framework, driver, pool, is_released, fault):
     def respond(attempt):
-        outage.begin()
+        getattr(outage, fault)()
         if is_released:
             attempt.not_performed()
         return 429 if is_released else 201, {}, b"AB12"

@@ -169,6 +169,8 @@ _REASON = re.compile(r"Reason: (idempotency_\w+)\.")
 _DRIVERS = ("psycopg", "asyncpg", "sqlalchemy", "django.db")
 # Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
 _TEMPORARY = ("08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006")
+# asyncpg raises the last of these while none of its hosts is the primary.
+_NO_CONNECTION = frozenset({"OperationalError", "TimeoutError", "TargetServerAttributeNotMatched"})
 # The rest of class 22, such as a division by zero or an exhausted sequence, is a fault of the server.
 _UNACCEPTABLE_VALUE = frozenset("22001 22003 22007 22008 22009 22015 22021 22023 22032 22P02 22P03 22P05".split())
 _UNDEFINED_SCHEMA_OR_FUNCTION = ("3F000", "42883")
@@ -224,7 +226,7 @@ def classify(error: BaseException) -> IdempotencyError | None:
     names = set() if code else {type(cause).__name__ for cause in _driver_errors(error)}
     if code in _UNACCEPTABLE_VALUE or "DataError" in names:
         return InvalidArgumentError("the request contains a value that the database cannot accept")
-    lost = getattr(error, "connection_invalidated", False) or names & {"OperationalError", "TimeoutError"}
+    lost = getattr(error, "connection_invalidated", False) or names & _NO_CONNECTION
     if lost or code.startswith(_TEMPORARY):
         return UnavailableError("the database could not complete the request; retry with the same key")
     return None

@@ -10,10 +10,12 @@ from sqlalchemy import Connection, Engine, NullPool, event
 from sqlalchemy.exc import UnboundExecutionError
 
 from .._database.drivers import current_session, is_postgresql_dialect
+from .._database.reconnect import is_read_only
 from .._database.statements import Call, Row
+from .._support.private_names import invalidate_pool
 from ..errors import ConfigurationError, setup_error
 from .pool import Link, LoopPool, Pool, async_link, link
-from .store import BlockingStore, LoopStore
+from .store import BlockingStore, LoopStore, connecting
 
 
 def check_source(session: object, attempt_pool: Any, *, allows_async: bool) -> None:
@@ -88,10 +90,17 @@ class EngineSource:
     def _borrow(self, call: Call) -> Row:
         """Runs one call in autocommit mode, on a connection from the engine's pool."""
         placeholder = "$n" if self._engine.dialect.paramstyle == "numeric_dollar" else "%s"
-        with self._engine.connect() as connection:
+        with connecting():
+            connection = self._engine.connect()
+        with connection:
             connection.connection.commit()  # The application's hooks may have begun a transaction.
             connection.execution_options(isolation_level="AUTOCOMMIT")
-            return cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
+            try:
+                return cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
+            except Exception as error:
+                if is_read_only(error):
+                    invalidate_pool(self._engine.pool)
+                raise
 
 
 def _engine(source: Any) -> Engine:

@@ -5,18 +5,17 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any
 
 from .._core.lease import NOT_STARTED, OUTCOME_UNKNOWN, STATEMENT_WAIT, Lease, require_finished
-from .._database.statements import AWAIT_DURABILITY, Row
+from .._database.statements import AWAIT_DURABILITY, Call, Row
 from .._http.events import Report
 from .._http.problem import final_unknown, not_stored, problem
 from .._http.route import Route
 from .._http.status import is_success, rule
 from .._http.stored import DEFAULT_OPERATION, Response
 from ..errors import GoneError, InProgressError, OutcomeUnknownError, UnavailableError, WrongStateError, setup_error
-from .keeper import Ending, Keeper
+from .keeper import HOLD_SECONDS, Ending, Keeper, release_unstarted
 from .responses import Capture, Headers, of_middleware, placeholder, refreshed, without_added
 from .store import Store
 
@@ -150,10 +149,7 @@ class Exchange:
                     await store.call(AWAIT_DURABILITY)
                 report.note_replay(replay := route.replay(row, accept_encoding))
                 raise self.replace(replay)
-            await lease.prepare(store.call, row)
-            if lease.may_have_acted and route.operation == DEFAULT_OPERATION:
-                await _reject_repeatable(store, lease)
-            self._withholds_refusals = await _withholds_refusals(store, lease)
+            self._withholds_refusals = await _prepare(store, lease, row)
         with self._lock:
             self._keeper = Keeper(store, lease, route.attempt_timeout, report)
             self.attempt = RouteAttempt(
@@ -171,17 +167,13 @@ class Exchange:
         while True:
             self._require_client()
             try:
-                row = await store.call(call)
+                row = await _claim_once(store, lease, call)
                 if row[0] != "acquired":
                     require_finished(row[0])
                 return row
             except InProgressError:
                 if (remaining := deadline - time.monotonic()) <= 0:
                     raise
-            except UnavailableError as error:
-                if error.__cause__:  # Otherwise, no connection became free.
-                    store.spawn(partial(lease.release_unconfirmed, store.call))
-                raise
             await store.signal().wait(min(pause, remaining))
             pause = min(pause * 2, 0.5)
 
@@ -328,28 +320,42 @@ class Exchange:
         return Ending(note, self.route.to_store(response), status)
 
 
-async def _withholds_refusals(store: Store, lease: Lease) -> bool:
-    """Whether this run's refusals must be withheld: an earlier run may have acted, and someone will reconcile it.
-
-    If the contract cannot be read, releases the attempt and raises the error.
-    """
+async def _claim_once(store: Store, lease: Lease, call: Call) -> Row:
+    """Commits the call of begin_attempt. If that fails after a try that may have committed, releases the key."""
+    lost: list[Exception] = []
     try:
-        return lease.may_have_acted and await lease.needs_reconciliation(store.call)
-    except Exception:
-        await lease.give_up(store.call, NOT_STARTED, is_free=True)
+        return await store.call(call, lost=lost)
+    except UnavailableError:
+        if lost:
+            release_unstarted(store, lease)
         raise
 
 
-async def _reject_repeatable(store: Store, lease: Lease) -> None:
-    """Ends the run and raises `ConfigurationError` if the default operation's contract is repeatable.
+async def _prepare(store: Store, lease: Lease, acquired: Row) -> bool:
+    """Returns whether this run's refusals must be withheld: an earlier run may have acted, and will be reconciled.
 
-    The application's role cannot read the contract, so this tries retry_attempt, which fails for any other contract.
+    If this raises an error, the run has ended or is being released.
     """
+    try:
+        await lease.prepare(store.call, acquired)
+        if not lease.may_have_acted:
+            return False
+        if lease.key.operation != DEFAULT_OPERATION or not await _end_if_repeatable(store, lease):
+            return await lease.needs_reconciliation(store.call)
+    except Exception:
+        await release_unstarted(store, lease).wait(HOLD_SECONDS)
+        raise
+    raise setup_error(
+        f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
+        "give a route that can run again its own operation, and set repeatable only in that contract",
+        "an-attempt-cannot-start",
+    )
+
+
+async def _end_if_repeatable(store: Store, lease: Lease) -> bool:
+    """The application's role cannot read the contract, so this tries retry_attempt, which fails for any other."""
     with suppress(WrongStateError):
         await store.call(lease.end("retry_attempt", note := f"{DEFAULT_OPERATION} must not be repeatable"))
         lease.warn(note)
-        raise setup_error(
-            f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
-            "give a route that can run again its own operation, and set repeatable only in that contract",
-            "an-attempt-cannot-start",
-        )
+        return True
+    return False

@@ -5,6 +5,7 @@ import math
 import os
 import threading
 import time
+from contextlib import ExitStack
 from typing import NamedTuple
 
 from .._core.lease import Lease
@@ -16,7 +17,7 @@ from .._http.status import is_success
 from .._support.blocking import run
 from .._support.log import logger
 from ..errors import InProgressError, InvalidArgumentError, TransientStatusError, sqlstate
-from .store import BlockingStore, Store, is_temporary
+from .store import BlockingStore, Signal, Store, is_temporary
 
 RETRY_SECONDS = 60.0
 """How long an outcome is kept in memory while the database is unavailable."""
@@ -27,6 +28,8 @@ _ROLL_BACK, _INVALID_TEXT = "('expected rollback of a trial: ' || state)::intege
 # Maps the result of giving up a run to its outcome for `on_outcome`. Any other result means "unknown".
 _WITHOUT_RESULT: dict[str | None, OutcomeName] = {"freed": "freed", "released": "failed"}
 _recording: set["Keeper"] = set()
+# A pooler can accept connections during an outage. Every request's claim then seems lost, and would keep a thread.
+_waiting_releases = threading.Semaphore(64)
 
 
 class Ending(NamedTuple):
@@ -184,6 +187,27 @@ class Keeper:
     def await_at_exit(self, deadline: float) -> None:
         if not run(self._done.wait(max(deadline - time.monotonic(), 0))):
             self._lease.warn("the process exited before the outcome was recorded")
+
+
+def release_unstarted(store: Store, lease: Lease) -> Signal:
+    """Releases the key of a handler that will not start, in the background. The signal is set after the first try."""
+    tried = store.signal()
+
+    async def sleep(seconds: float) -> None:
+        tried.set()
+        await store.signal().wait(seconds)
+
+    async def release() -> None:
+        with ExitStack() as cleanup:
+            cleanup.callback(tried.set)
+            wait = None
+            if _waiting_releases.acquire(blocking=False):
+                cleanup.callback(_waiting_releases.release)
+                wait = Wait(lease, "released", RETRY_SECONDS, _may_succeed_later, sleep)
+            await lease.release_unstarted(lambda call: store.call(call, wait))
+
+    store.spawn(release)
+    return tried
 
 
 def _may_succeed_later(error: Exception) -> bool:

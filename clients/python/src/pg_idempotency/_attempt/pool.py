@@ -16,7 +16,7 @@ from .._database.drivers import async_driver, driver
 from .._database.statements import Call, Row
 from .._support.blocking import running_loop
 from ..errors import UnavailableError, setup_error
-from .store import is_temporary
+from .store import connecting, is_temporary
 
 SIZE = 4
 WAIT_SECONDS = 10.0
@@ -108,7 +108,8 @@ class Pool(_Pool):
         if not self._slots.acquire(timeout=WAIT_SECONDS):
             raise UnavailableError(_BUSY)
         try:
-            link = self._take() or connect()
+            with connecting():
+                link = self._take() or connect()
             with self._using(link):
                 return cast(Row, link.execute(call))
         finally:
@@ -160,7 +161,8 @@ class LoopPool(_Pool):
 
     async def execute(self, connect: Callable[[], Awaitable[Link]], call: Call) -> Row:
         async with self.slot():
-            link = self._take() or await connect()
+            with connecting():
+                link = self._take() or await connect()
             with self._using(link):
                 return cast(Row, await link.execute(call))
 

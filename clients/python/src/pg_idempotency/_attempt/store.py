@@ -6,8 +6,8 @@ The core is written once, as coroutines. With a `BlockingStore` they never suspe
 import asyncio
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from typing import Any, TypeVar
 
@@ -21,6 +21,21 @@ T = TypeVar("T")
 _tasks: set[asyncio.Task[Any]] = set()
 
 
+class _NotSentError(ConnectionError):
+    """Connecting has failed, so the statement cannot have committed."""
+
+
+@contextmanager
+def connecting() -> Iterator[None]:
+    """Encloses a store's request for a connection."""
+    try:
+        yield
+    except Exception as error:
+        if _is_failure_of_database(error):
+            raise _NotSentError("could not connect to the database") from error
+        raise
+
+
 def is_temporary(error: BaseException) -> bool:
     # asyncpg does not wrap the errors of its socket.
     return isinstance(error, OSError) or is_lost(error) or isinstance(classify(error), UnavailableError)
@@ -29,6 +44,10 @@ def is_temporary(error: BaseException) -> bool:
 def _is_failure_of_database(error: Exception) -> bool:
     """Whether the error is temporary, and not that of a busy pool."""
     return is_temporary(error) and not isinstance(error, UnavailableError)
+
+
+def _may_have_committed(error: Exception) -> bool:
+    return (isinstance(error, OSError) or is_lost(error)) and not isinstance(error, _NotSentError | UnavailableError)
 
 
 def start_task(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -75,16 +94,20 @@ class LoopSignal(Signal):
 
 
 class Store(ABC):
-    async def call(self, call: Call, wait: Wait | None = None) -> Row:
-        """Commits one call. After a temporary failure, retries it once, and then for as long as `wait` allows."""
+    async def call(self, call: Call, wait: Wait | None = None, lost: list[Exception] | None = None) -> Row:
+        """Commits one call. After a temporary failure, retries it once, and then for as long as `wait` allows.
 
-        async def send(failure: Exception | None) -> Row:
+        `lost` receives the error of each try that may have committed.
+        """
+
+        async def send(_: Exception | None) -> Row:
             try:
                 with translated(call.schema, call.function):
                     return await self._execute(call)
-            except UnavailableError as busy:  # No connection became free.
-                # The cause tells the caller that an earlier try may have committed.
-                raise busy from failure or busy.__cause__
+            except Exception as error:
+                if lost is not None and _may_have_committed(error):
+                    lost.append(error)
+                raise
 
         try:
             return await retrying(send, _is_failure_of_database, wait)

@@ -34,7 +34,7 @@ from .retry import outcome_name, retrying
 C = TypeVar("C")
 _TRANSACTIONAL_TESTS = "SELECT nullif(current_setting('idempotency.transactional_tests', true), '')::boolean"
 _CALLED = "the provider was called, but its response was not stored"
-_LOST = "the provider was called, but the database connection was lost, so its response may not have been stored"
+_LOST = "the provider was called, but the database was unavailable, so its response may not have been stored"
 _OPEN_TRANSACTION = (
     "attempt() cannot run inside a transaction, because its record must commit before the provider is called; "
     "commit immediately before the call, under ATOMIC_REQUESTS use transaction.non_atomic_requests, "
@@ -87,7 +87,8 @@ def attempt(
     provider's.
 
     `record` follows the rules for the callback of `once`, but a COMMIT statement, a write on a second connection or a
-    leftover local setting only causes a warning.
+    leftover local setting only causes a warning. It can run after a recovery or a webhook has completed the attempt
+    and written the same rows, so insert them with ON CONFLICT DO NOTHING. Such a run logs a warning.
 
     The lease is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it, so `fn`
     must not. `wait_timeout` is how long to wait for a transaction that holds the key; None uses the database's setting.
@@ -99,10 +100,12 @@ def attempt(
     `fn`.
 
     If a SQLAlchemy or Django connection is lost, the outcome is stored on a new one, unless `fn` has left a transaction
-    open. After `fn` has returned or raised `NotPerformedError`, this waits for an unavailable database for one lease,
-    but at most 30 seconds. `record` then runs without the old connection's session settings. If the connection is lost
-    after `record` has started, there is no wait, and `record` may run again, so it must load the objects that it
-    changes. If storing fails, or the response is not JSON, `ResponseNotStoredError` has the provider's `response`.
+    open. After `fn` has returned or raised `NotPerformedError`, this keeps trying an unavailable or read-only database
+    for one lease or 30 seconds, whichever is shorter. Only the driver's timeouts end a try that gets no response.
+    `record` then runs without the old connection's session settings. If the connection is lost after `record` has
+    started, there is no wait, and `record` may run again, so it must load the objects that it changes. It does not run
+    again after a serialization failure or a deadlock. If storing fails, or the response is not JSON,
+    `ResponseNotStoredError` has the provider's `response`.
 
     If the contract has `reconcile` set to false, an unknown outcome still raises `OutcomeUnknownError`, until the purge
     removes the key. A repeated run's refusal is stored with either setting.
@@ -165,9 +168,8 @@ class Run:
             return Outcome.of(row)
         try:
             await lease.prepare(self.send, row)
-        except Exception as error:
-            if is_lost(error):
-                await self._release_on_new_connection()
+        except Exception:
+            await self.release_unstarted()
             raise
         return Attempt(row[4], json.loads(row[5]), row[6], _may_have_acted=lease.may_have_acted)
 
@@ -175,6 +177,7 @@ class Run:
         """Commits the call of begin_attempt. If its confirmation is lost, releases the key on a new connection."""
         database, row = self.database, None
         autocommits = database.autocommits()
+        can_arrive = not (autocommits and self._reconnector.looks_closed())
         try:
             if autocommits:
                 return await self.send(call)
@@ -184,16 +187,20 @@ class Run:
         except Exception as error:
             # Once the key is acquired, any error is that of COMMIT, whichever class the ORM gives it.
             may_own = is_lost(error) if autocommits else row and row[0] == "acquired"
-            if may_own:
-                await self._release_on_new_connection()
+            if may_own and self._reconnector.is_orm and not self._is_in_test:
+                with best_effort("roll back after a failed claim"):
+                    await self._end_transaction("rollback")
+                await self.release_unstarted(may_wait=can_arrive)
             raise
 
-    async def _release_on_new_connection(self) -> None:
-        """Releases the key of a run whose callback has not started, if the connection can be replaced."""
-        with best_effort("reconnect"):
-            if self._reconnector.is_orm and not self._is_in_test:
-                await self._reconnector.discard()
-                await self.lease.release_unconfirmed(RetryingConnection(self.database, may_retry=True).send)
+    async def release_unstarted(self, *, may_wait: bool = True) -> None:
+        """Releases the key of a run whose callback has not started."""
+        connection = RetryingConnection(self.database, may_retry=not self._is_in_test)
+        if may_wait:
+            connection.wait_to_store(self.lease, "released")
+        await self.lease.release_unstarted(connection.send)
+        if connection.interruption:  # The lease only logs its errors.
+            raise connection.interruption
 
     async def renew(self, current: Attempt) -> None:
         """Renews the lease once, unless its connection is in a transaction, where the renewal would not commit."""
@@ -210,10 +217,10 @@ class Run:
         state, replayed, *stored = await self._completion.send(call)
         await self._end_transaction("commit")
         # If only the confirmation of a try was lost, its retry is no replay for the caller.
-        return Outcome.of((state, replayed and not self._completion.has_retried, *stored))
+        return Outcome.of((state, replayed and not self._completion.has_reconnected, *stored))
 
     async def prepare_record(self) -> Call:
-        """Waits until `record` can start on a live connection. Returns the call that stores `result`."""
+        """Waits until `record` can start on a writable connection. Returns the call that stores `result`."""
         call = self._start_completion()
         await self._completion.probe()
         await self._reject_transient_status()
@@ -227,7 +234,8 @@ class Run:
         """
         assert self.result
         database, response = self.database, self.result.response
-        may_retry = self._completion.may_retry and not self._completion.has_retried
+        may_retry = self._completion.may_reconnect and not self._completion.has_reconnected
+        is_late = False
 
         async def record_and_store() -> Row:
             await send_savepoint(database)
@@ -236,11 +244,13 @@ class Run:
             return cast(Row, await resolved(database.call(call)))
 
         async def step(failure: Exception | None) -> Row:
+            nonlocal is_late
             if failure:
-                await self._reconnector.discard()
+                await self._reconnector.discard(failure)
             async with self._transaction():
                 if not failure:
-                    return await record_and_store()
+                    is_late = (row := await record_and_store())[1]
+                    return row
                 # The retry stores the result first, because `replayed` shows whether the first try committed.
                 state, has_committed, *stored = await resolved(database.call(call))
                 if not has_committed:
@@ -250,6 +260,8 @@ class Run:
 
         row = await retrying(step, lambda error: may_retry and is_lost(error))
         await self._end_transaction("commit")
+        if is_late:
+            self.lease.warn_late_record()
         return Outcome.of(row)
 
     async def give_up(self, error: BaseException) -> None:

@@ -43,7 +43,7 @@ class Lease:
         self.token = "?::text::uuid", str(uuid4())
         # The lease survives one failed renewal.
         self.renewal_interval = seconds / 3
-        self.may_have_acted = self._has_warned = self._has_waited = self._is_unknown = False
+        self.may_have_acted = self._has_warned = self._has_waited = self._is_unknown = self._is_confirmed = False
         self._is_database_current: bool | None = None
 
     def begin(self, request: object, wait_timeout: float | None) -> Call:
@@ -81,28 +81,25 @@ class Lease:
             return None
 
     async def prepare(self, send: Send, acquired: Row) -> None:
-        """Checks the row of an acquired key, and sets `may_have_acted`.
+        """Checks the row of an acquired key, and sets `may_have_acted`. After an error, call `release_unstarted`."""
+        self._is_confirmed, provider_key, number = True, acquired[4], acquired[6]
+        if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
+            raise ConfigurationError(_CONVERTED)
+        self.may_have_acted = number > 1
+        if self.may_have_acted:
+            call = self.key.call("attempt_may_have_acted", "may_have_acted", self.token)
+            # If the database is too old to have that function, any earlier run may have acted.
+            self.may_have_acted = not (row := await self._send_if_current(send, call)) or row[0] is not False
 
-        If this raises an error, the key has been given up, and the handler must not run.
+    async def release_unstarted(self, send: Send) -> None:
+        """Releases the key of a run whose handler has not started, and only logs a failure.
+
+        If the result of begin_attempt was lost, the token may match no run. The database remembers whether an earlier
+        run may have acted.
         """
-        try:
-            provider_key, number = acquired[4], acquired[6]
-            if not (isinstance(provider_key, str) and provider_key and isinstance(number, int)):
-                raise ConfigurationError(_CONVERTED)
-            self.may_have_acted = number > 1
-            if self.may_have_acted:
-                call = self.key.call("attempt_may_have_acted", "may_have_acted", self.token)
-                # If the database is too old to have that function, any earlier run may have acted.
-                self.may_have_acted = not (row := await self._send_if_current(send, call)) or row[0] is not False
-        except Exception:
+        if self._is_confirmed:
             await self.give_up(send, NOT_STARTED, is_free=True)
-            raise
-
-    async def release_unconfirmed(self, send: Send) -> None:
-        """Releases the key after a failed call of begin_attempt that may have committed.
-
-        If it has not, the token matches no run. The database remembers whether an earlier run may have acted.
-        """
+            return
         with best_effort("release an attempt that did not start"), suppress(StaleAttemptError, WrongStateError):
             await send(self.end("release_attempt", NOT_STARTED))
 
@@ -172,21 +169,26 @@ class Lease:
     def warn(self, reason: str) -> None:
         """Logs, once for this run, that the attempt is left unfinished and may have acted."""
         if not self._has_warned:
-            self._has_warned, key = True, self.key
-            line = fields(operation=key.operation, scope=key.scope, key=key.key, reason=reason)
-            logger.warning("idempotency key has no outcome: %s", line)
+            self._has_warned = True
+            logger.warning("idempotency key has no outcome: %s", self._fields(reason=reason))
 
     def warn_waiting(self, outcome: str) -> None:
         """Logs the outcome once, so that an operator can reconcile the attempt if the process dies while it waits."""
         if not self._has_waited:
-            self._has_waited, key = True, self.key
-            line = fields(operation=key.operation, scope=key.scope, key=key.key, outcome=outcome)
-            logger.warning("waiting for the database to store an outcome: %s", line)
+            self._has_waited = True
+            logger.warning("waiting for the database to store an outcome: %s", self._fields(outcome=outcome))
+
+    def warn_late_record(self) -> None:
+        problem = "record has committed for an attempt that was already finished, so check for duplicate rows"
+        logger.warning("%s: %s", problem, self._fields())
 
     def warn_unrecorded(self, note: str) -> None:
         """Logs that the outcome could not be written. Call it in an `except` block, for the traceback."""
         logger.exception("could not record the end of an attempt (%s)", note)
         self.warn(f"the outcome could not be recorded ({note})")
+
+    def _fields(self, **details: str) -> str:
+        return fields(operation=self.key.operation, scope=self.key.scope, key=self.key.key, **details)
 
 
 def _has_old_library(error: Exception) -> bool:

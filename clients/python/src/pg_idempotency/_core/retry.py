@@ -1,4 +1,4 @@
-"""The only loop that retries a statement after a lost connection. attempt() and mode="attempt" share it."""
+"""The only loop that retries a statement after a temporary failure. attempt() and mode="attempt" share it."""
 
 import time
 from collections.abc import Awaitable, Callable
@@ -38,9 +38,9 @@ class Wait:
 
 
 async def retrying(
-    step: Callable[[Exception | None], Awaitable[T]], is_lost: Callable[[Exception], bool], wait: Wait | None = None
+    step: Callable[[Exception | None], Awaitable[T]], is_brief: Callable[[Exception], bool], wait: Wait | None = None
 ) -> T:
-    """Runs the step, again at once if its connection is lost, and then for as long as `wait` allows.
+    """Runs the step, again at once if `is_brief` accepts its error, and then for as long as `wait` allows.
 
     The step receives the previous try's error. That try may have committed; the fencing token makes a retry safe.
     """
@@ -49,7 +49,7 @@ async def retrying(
         try:
             return await step(failure)
         except Exception as error:
-            retries_at_once = failure is None and is_lost(error)
+            retries_at_once = failure is None and is_brief(error)
             if not (retries_at_once or (wait and await wait.pause(error))):
                 raise
             failure = error

@@ -1,13 +1,35 @@
 """Tests and replaces the connection of an ORM. A plain driver's connection cannot be replaced."""
 
+import selectors
+from collections.abc import Callable
 from contextlib import nullcontext
 from typing import Any
 
 from .._support.blocking import resolved
-from ..errors import IdempotencyError, is_driver_error, is_lost, sqlstate
+from .._support.private_names import invalidate_pool
+from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_lost, sqlstate
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 
 _TOO_MANY_CONNECTIONS = "53300"
+# Without the comment, Pgpool-II could send these to a standby, although it sends the writes to the primary.
+_PROBE = "/*NO LOAD BALANCE*/ SHOW transaction_read_only"
+_SERVER_MODE = (
+    "/*NO LOAD BALANCE*/ SELECT pg_catalog.current_setting('in_hot_standby'), "
+    "pg_catalog.current_setting('default_transaction_read_only')"
+)
+
+
+class _ReadOnlyError(UnavailableError):
+    """The probe has found a read-only server."""
+
+
+def is_read_only(error: Exception) -> bool:
+    return isinstance(error, _ReadOnlyError) or sqlstate(error) == "25006"
+
+
+def is_conflict(error: Exception) -> bool:
+    """Whether the error is a serialization failure or a deadlock, after which the connection is still usable."""
+    return sqlstate(error) in ("40001", "40P01")
 
 
 class Reconnector:
@@ -19,12 +41,24 @@ class Reconnector:
 
     @property
     def django_pool(self) -> Any:
-        return getattr(self._database.connection, "pool", None) if isinstance(self._database, Django) else None
+        """psycopg's pool, or None. Other backends, such as django-db-geventpool, have a different `pool`."""
+        pool = getattr(self._database.connection, "pool", None) if isinstance(self._database, Django) else None
+        return pool if is_instance(pool, "psycopg_pool", "ConnectionPool") else None
 
     def in_transaction(self) -> bool:
         """Unlike the driver's method, this does not make Django connect."""
         is_closed = isinstance(self._database, Django) and self._database.connection.connection is None
         return not is_closed and self._database.in_transaction()
+
+    def looks_closed(self) -> bool:
+        """Whether Django's idle connection is closed or has unread data, which is usually the server's last message."""
+        if not isinstance(self._database, Django):
+            return False
+        if (raw := self._database.connection.connection) is None or raw.closed:
+            return True
+        with selectors.DefaultSelector() as selector:
+            selector.register(raw.fileno(), selectors.EVENT_READ)
+            return bool(selector.select(0))
 
     def is_lost(self, error: Exception) -> bool:
         """Whether a statement of the package has lost its connection, or could not get one."""
@@ -32,33 +66,33 @@ class Reconnector:
         return is_lost(error) or (isinstance(error, OSError) and isinstance(self._database, AsyncDriver))
 
     def is_outage(self, error: Exception) -> bool:
-        """Whether the database is unavailable. A closed or exhausted pool raises similar errors."""
+        """Whether the database is unavailable or read-only. A closed or exhausted pool raises similar errors."""
         is_of_psycopg_pool = type(error.__cause__ or error).__module__ == "psycopg_pool"
         if is_of_psycopg_pool or is_instance(error, "sqlalchemy.exc", "TimeoutError"):
             return False
         if self.django_pool and self.django_pool.closed:
             return False
-        return self.is_lost(error) or sqlstate(error) == _TOO_MANY_CONNECTIONS
+        return self.is_lost(error) or is_read_only(error) or sqlstate(error) == _TOO_MANY_CONNECTIONS
 
     def is_interruption(self, error: Exception) -> bool:
         """Whether the error does not come from the database, like Celery's soft time limit."""
         return not (isinstance(error, IdempotencyError) or is_driver_error(error) or self.is_lost(error))
 
     async def probe(self) -> None:
-        """Raises the driver's error if the next transaction would begin on a lost connection."""
-        if isinstance(self._database, Django):
-            self._database.execute("SELECT 1")
-        elif isinstance(self._database, AsyncSqlAlchemy):
-            await self._database.connection.run_sync(_probe_sqlalchemy)
-        else:
-            _probe_sqlalchemy(self._database.connection)
+        """Raises an error if the next transaction would begin on a lost or read-only connection."""
+        database = self._database
+        row = database.execute(_PROBE) if isinstance(database, Django) else await self._run_sync(_probe_sqlalchemy)
+        if row[0] == "on":
+            raise _ReadOnlyError("the database is read-only")
 
-    async def discard(self) -> None:
+    async def discard(self, failure: Exception) -> None:
         """Makes the ORM take another connection for its next statement."""
         connection = self._database.connection
+        if is_read_only(failure):
+            await self._replace_read_only_connections()
         await resolved(connection.close() if isinstance(self._database, Django) else connection.rollback())
 
-    async def reconnect(self) -> None:
+    async def reconnect(self, failure: Exception) -> None:
         """Like `discard`, but also removes the other lost connections of Django's pool, as SQLAlchemy's does itself."""
         connection, pool = self._database.connection, self.django_pool
         if pool and not pool.closed:
@@ -68,12 +102,37 @@ class Reconnector:
                 # lost connection until it responds: the pool then replaces that connection at once.
                 with connection.wrap_database_errors:
                     pool.connection_class.connect(**connection.get_connection_params()).close()
-        await self.discard()
+        await self.discard(failure)
+
+    async def _replace_read_only_connections(self) -> None:
+        """A pool considers them healthy, and would keep them after the address leads to the new primary."""
+        if not isinstance(self._database, Django):
+            await self._run_sync(_invalidate_sqlalchemy)
+        elif hasattr(self.django_pool, "drain"):  # psycopg_pool 3.3 has added it.
+            self.django_pool.drain()
+        elif raw := self._database.connection.connection:
+            raw.close()
+
+    async def _run_sync(self, function: Callable[[Any], object]) -> Any:
+        target = self._database.connection
+        return await target.run_sync(function) if isinstance(self._database, AsyncSqlAlchemy) else function(target)
 
 
-def _probe_sqlalchemy(target: Any) -> None:
-    # A transaction of the session itself would fire its events and expire its objects.
+def _invalidate_sqlalchemy(target: Any) -> None:
     bind = SqlAlchemy(target).bind()
+    if bind is not bind.engine:
+        bind.invalidate()
+    invalidate_pool(bind.engine.pool)
+
+
+def _probe_sqlalchemy(target: Any) -> Any:
+    # A transaction of the session itself would fire its events and expire its objects.
+    bind = (database := SqlAlchemy(target)).bind()
     with bind.connect() if bind is bind.engine else nullcontext(bind) as connection:
         with connection.begin():  # If the statement itself reconnected, any exception would become a StatementError.
-            connection.exec_driver_sql("SELECT 1").close()
+            if (row := connection.exec_driver_sql(_PROBE).one())[0] != "on":
+                return row
+            server = connection.exec_driver_sql(_SERVER_MODE).one()
+    with target.begin():  # A hook of the session may make its transactions writable.
+        # The pool may now provide a connection to another server, which would prove nothing about the first one.
+        return database.execute(_PROBE) if database.execute(_SERVER_MODE) == server else row

@@ -38,7 +38,7 @@ OPTIONAL = [
     "sqlalchemy.orm.attributes:AttributeEventToken key",
     "sqlalchemy.orm.collections:CollectionAdapter __iter__ append_with_event remove_with_event",
     "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
-    "sqlalchemy.pool:QueuePool _max_overflow",
+    "sqlalchemy.pool:QueuePool _invalidate _max_overflow",
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
     "werkzeug.wrappers.request:Request _cached_data",
 ]
@@ -102,6 +102,11 @@ def in_sqlalchemy_block(session_or_connection: object) -> bool:
 def session_connections(transaction: object) -> Any:
     """Maps a connection and its engine to the connection, its transaction, and whether to commit and to close them."""
     return _get(transaction, "_connections", "sqlalchemy.orm.SessionTransaction")
+
+
+def invalidate_pool(pool: object) -> None:
+    """Replaces each connection at its next checkout. dispose() would add a second pool, and so exceed the size."""
+    _get(pool, "_invalidate", "sqlalchemy.pool.Pool")(None)
 
 
 def has_before_commit_listener(session: object) -> bool:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from .._core.attempt import Attempt, Run
 from .._core.callbacks import check_callback, check_result
-from .._core.lease import DEFAULT_LEASE, NOT_STARTED, STATEMENT_WAIT, Lease
+from .._core.lease import DEFAULT_LEASE, STATEMENT_WAIT, Lease
 from .._database.drivers import async_driver
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Outcome, Result
 from .._support.option_forms import checked
@@ -81,7 +81,7 @@ async def _begin(steps: Run, request: object, wait_timeout: float | None) -> Att
         return await _uninterrupted(task)
     except asyncio.CancelledError:
         if not task.cancelled() and not task.exception() and isinstance(task.result(), Attempt):
-            await _uninterrupted(steps.lease.give_up(steps.send, NOT_STARTED, is_free=True))
+            await _uninterrupted(steps.release_unstarted())
         raise
 
 

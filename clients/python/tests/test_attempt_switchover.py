@@ -1,0 +1,131 @@
+"""Read-only servers and conflicts, in the set-ups that tests/sweep lacks."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from types import SimpleNamespace
+
+import pg_idempotency as package
+import psycopg
+import pytest
+import sqlalchemy
+from attempt_support import until
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from outage_support import WAITING, outage, worker  # noqa: F401
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+from test_attempt_outage import ASYNC_SESSION, BOOKED, SESSION, assert_stored, book, endings, on, state
+
+# ruff: noqa: F811
+
+
+def test_read_only_connections_are_replaced_within_the_size_of_the_pool(outage, logged):
+    engine, jobs = sqlalchemy.create_engine("postgresql+psycopg://shop@", pool_size=2, max_overflow=0), range(8)
+    opened, sizes, switchover = [], [], threading.Barrier(len(jobs), outage.begin_read_only)
+    outage.on_wait = lambda: len(logged(WAITING)) >= len(jobs) - 1 and outage.end()
+
+    @sqlalchemy.event.listens_for(engine, "connect")
+    def count(connection, _):
+        opened.append(connection)
+        sizes.append(sum(not each.closed for each in opened.copy()))
+
+    def run(job):
+        return package.attempt(
+            Session(engine), "switchover", "book:v1", str(job), {}, lambda _: switchover.wait()
+        ).state
+
+    with ThreadPoolExecutor(len(jobs)) as threads:
+        assert (set(threads.map(run, jobs)), max(sizes)) == ({"completed"}, 2)
+    engine.dispose()
+
+
+@on(SESSION)
+@pytest.mark.parametrize(
+    ("options", "hook"),
+    [
+        ("-c default_transaction_read_only=on", "SET TRANSACTION READ WRITE"),
+        ("-c role=shop_tenant", "SET LOCAL ROLE shop"),
+    ],
+)
+def test_probe_accepts_a_session_that_can_write_only_after_its_hook(worker, logged, options, hook):
+    settings = {"connect_args": {"options": options}, "poolclass": sqlalchemy.NullPool}
+    worker.connection = Session(sqlalchemy.create_engine("postgresql+psycopg://shop@", **settings))
+    sqlalchemy.event.listen(worker.connection, "after_begin", lambda _, __, it: it.exec_driver_sql(hook))
+    assert_stored(worker, "record", book(worker, "record", lambda: None))
+    assert logged(WAITING) == []
+
+
+@on(SESSION)
+def test_record_can_choose_its_isolation_level_after_the_wait(worker, outage):
+    def record(session, _):
+        levels.append(session.connection(execution_options={"isolation_level": "SERIALIZABLE"}).get_isolation_level())
+
+    levels = []
+    assert (book(worker, "record", outage.begin_read_only, record=record), levels) == (BOOKED, ["SERIALIZABLE"])
+
+
+def primary_only():
+    return create_async_engine("postgresql+asyncpg://shop@", connect_args={"target_session_attrs": "read-write"})
+
+
+@on(ASYNC_SESSION)
+@endings
+def test_asyncpg_waits_for_a_primary(worker, outage, ending):
+    worker.connection = AsyncSession(engine := primary_only())
+    assert_stored(worker, ending, book(worker, ending, outage.begin_read_only))
+    worker.wait(engine.dispose())
+
+
+def test_asyncpg_of_a_route_waits_for_a_primary(case, outage):
+    engine, reports = primary_only(), []
+    case.respond = lambda _: outage.begin_read_only() or (201, {}, b"AB12")
+    case.serve("fastapi", lease=600, on_outcome=reports.append, session=lambda: engine)()
+    assert until(lambda: reports)[0].outcome == "executed"
+
+
+@on("django")
+@pytest.mark.parametrize("fault", ["begin", "begin_read_only"])
+def test_django_backend_with_another_kind_of_pool(worker, outage, monkeypatch, fault):
+    """Such as django-db-geventpool."""
+    backend = type(connections["default"])
+    monkeypatch.setattr(backend, "pool", SimpleNamespace(), raising=False)
+    monkeypatch.setattr(backend, "_close", BaseDatabaseWrapper._close)
+    monkeypatch.setattr(backend, "get_new_connection", lambda _, parameters: psycopg.connect(**parameters))
+    assert_stored(worker, "record", book(worker, "record", getattr(outage, fault)))
+
+
+@contextmanager
+def conflicts(database, error):
+    """Returns a function after which the next three changes of an attempt fail."""
+    database.execute(f"""
+        CREATE SEQUENCE conflicts START 4;
+        CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN IF nextval('public.conflicts') <= 3 THEN RAISE {error}; END IF; RETURN NULL; END $$;
+        CREATE TRIGGER conflict AFTER UPDATE ON idempotency.idempotency_record EXECUTE FUNCTION conflict()""")
+    try:
+        yield lambda: database.execute("SELECT setval('conflicts', 1, false)")
+    finally:
+        database.execute("DROP FUNCTION conflict CASCADE; DROP SEQUENCE conflicts")
+
+
+@on("psycopg", "psycopg2", "async psycopg", "asyncpg", "sqlalchemy connection psycopg")
+@pytest.mark.parametrize(("ending", "error"), [("response", "serialization_failure"), ("release", "deadlock_detected")])
+def test_single_connection_retries_after_conflicts(worker, database, logged, ending, error):
+    with conflicts(database, error) as begin:
+        assert_stored(worker, ending, book(worker, ending, begin))
+    assert len(logged(WAITING)) == 1
+
+
+@on("psycopg", "django")
+def test_record_keeps_the_isolation_level_of_its_session(worker, database):
+    def record(*_):
+        worker.execute("SELECT 1")
+        database.execute("UPDATE orders SET item = 'concurrent' WHERE customer = %s", [worker.scope])
+        worker.execute(f"UPDATE orders SET item = 'lost update' WHERE customer = '{worker.scope}'")
+
+    worker.write()
+    worker.execute("SET default_transaction_isolation = serializable")
+    worker.connection.commit()
+    assert "could not serialize" in str(book(worker, "record", lambda: None, record=record))
+    assert (state(worker), worker.select("SELECT item FROM orders WHERE customer = %s")) == ("unknown", "concurrent")
