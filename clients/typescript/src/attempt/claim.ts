@@ -210,6 +210,7 @@ export class Claim {
   cancel(log: Log): Promise<void> {
     const { owner } = this;
     clearTimeout(this.timeout);
+    this.knownOutcome ??= 'released';
     const release: Ending = () => owner.cancel('the handler did not start').then(() => 'failed');
     const onEnd = (result?: RequestOutcome) => {
       if (!result) owner.warn(NOT_RECORDED);

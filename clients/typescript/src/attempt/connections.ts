@@ -4,7 +4,7 @@ import type { Row } from '../database/columns.js';
 import { connect, guard, queryOf } from '../database/connection.js';
 import { UnavailableError } from '../database/errors.js';
 import { declareTypes } from '../database/prepared-statements.js';
-import { classify, markConnectionError } from '../database/server-errors.js';
+import { classify, isConnectionError, markConnectionError } from '../database/server-errors.js';
 import { setupError } from '../database/setup-error.js';
 import { originalPool } from '../database/shared-transaction/pool.js';
 import type { Call } from '../database/statements.js';
@@ -105,7 +105,7 @@ export class Connections {
         throw markConnectionError(new Error('the database did not respond'));
       } catch (error) {
         isBroken = isUnavailable(error);
-        if (isBroken) onLost();
+        if (isConnectionError(error)) onLost();
         if (!isBroken || isLast) throw error;
       } finally {
         client.release(isBroken);

@@ -1,7 +1,7 @@
 // Work outside the database: calls to a provider.
 import type { ClientBase } from 'pg';
 import type { Row } from '../database/columns.js';
-import { type Database, type Driver, isCustomDriver, isInOpenTransaction, toDriver } from '../database/driver.js';
+import { type Database, type Driver, isInOpenTransaction, toDriver } from '../database/driver.js';
 import {
   IdempotencyError,
   InTransactionError,
@@ -12,7 +12,7 @@ import {
   WrongStateError,
 } from '../database/errors.js';
 import { checkName } from '../database/names.js';
-import { isOutage } from '../database/outage.js';
+import { isConflict, isOutage, isReadOnly } from '../database/outage.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../database/statements.js';
 import { within } from '../support/timers.js';
@@ -25,7 +25,7 @@ import { Lease, LEASE_MS } from './lease.js';
 import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
 import { type Options, RULES } from './options.js';
 import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Ownership } from './ownership.js';
-import { Reconnection } from './reconnect.js';
+import { Reconnection, requireWritable } from './reconnect.js';
 import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
 /** The argument of the function that calls the provider. */
@@ -51,6 +51,10 @@ export interface AttemptOptions<T, Tx> extends Options {
   /**
    * Runs in the transaction that completes the attempt, but not for a refusal. After a lost connection, it can run
    * again on another one from the pool. So run every query on `tx`, and load the objects that it changes through `tx`.
+   * It does not run again after a serialization failure or a deadlock.
+   *
+   * It can run after a recovery or a webhook has completed the attempt and written the same rows, so insert them with
+   * `ON CONFLICT DO NOTHING`. Such a run causes a warning.
    */
   record?: (tx: Tx, response: T) => unknown;
   /**
@@ -81,8 +85,9 @@ const LAST_TRY_MS = 250;
  * `fn` is thrown again and leaves the outcome unknown, unless it is `NotPerformedError`. That includes the error
  * of an aborted call, so do not pass a request's `AbortSignal` to the provider if the call should finish.
  *
- * If the database is unavailable when `fn` has returned or thrown `NotPerformedError`, waits for it for one lease, but
- * at most 30 seconds. There is no such wait on a single connection, or once `record` has started.
+ * If the database is unavailable or read-only when `fn` has returned or thrown `NotPerformedError`, keeps trying for one
+ * lease or 30 seconds, whichever is shorter. Only the driver's timeouts end a try that gets no response. There is no
+ * such wait after the loss of a single connection, or once `record` has started.
  *
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
  * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
@@ -108,7 +113,7 @@ export async function attempt<R, T, Tx = ClientBase>(
   const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
   const name = new Key(options.schema, checkName('scope', scope), operation, checkName('key', key));
   const owner = new Ownership(name, commit);
-  const reconnection = new Reconnection(driver, owner, leaseMs);
+  const reconnection = new Reconnection(database, owner, leaseMs);
   track(owner);
   try {
     if (await isInOpenTransaction(database)) {
@@ -230,14 +235,14 @@ async function complete<T, Tx>(
   };
   const mustRecord = record && !result.refused;
   let hasRecordStarted = false;
+  let isRecordLate = false;
   let recordError: unknown;
   async function store(): Promise<Outcome<T>> {
     if (await owner.failIfTransient(result.httpStatus)) {
       throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
     }
-    // `record` must not start on a dead connection. BEGIN finds one, but Knex calls its callback even if BEGIN fails.
-    if (mustRecord && !hasRecordStarted && isCustomDriver(database)) await reconnection.probe();
     return toDriver(database).transaction(async (tx, query) => {
+      if (mustRecord && !hasRecordStarted) await requireWritable(query);
       // The COMMIT whose result was lost may have succeeded. The renewal waits for it.
       const hasEnded = hasRecordStarted && isFinished(await renewal.run(query));
       try {
@@ -248,7 +253,9 @@ async function complete<T, Tx>(
       } catch (error) {
         throw (recordError = error);
       }
-      return { ...toOutcome<T>(await finish().run(query)), replayed: false };
+      const outcome = toOutcome<T>(await finish().run(query));
+      isRecordLate ||= hasRecordStarted && !hasEnded && outcome.replayed;
+      return { ...outcome, replayed: false };
     });
   }
   // An ORM reports a lost connection with errors of its own, which have no SQLSTATE.
@@ -256,9 +263,13 @@ async function complete<T, Tx>(
     isConnectionError(error) || (error !== recordError && !sqlstate(error) && !(error instanceof IdempotencyError));
   try {
     // A second run of `record` can store a change to a loaded object twice, so the wait must not cause one.
-    return await reconnection.run(result.refused ? 'refused' : 'completed', store, isLost, () => !hasRecordStarted);
+    const mayWait = () => !hasRecordStarted;
+    const outcome = await reconnection.run(result.refused ? 'refused' : 'completed', store, isLost, mayWait);
+    if (isRecordLate) owner.warnOfLateRecord();
+    return outcome;
   } catch (error) {
-    if (!isLost(error) && (hasRecordStarted || !isOutage(error))) throw error;
+    const isTemporary = isOutage(error) || isReadOnly(error) || isConflict(error);
+    if (!isLost(error) && (hasRecordStarted || !isTemporary)) throw error;
     throw notStored('was called, but repeated tries to store its response failed', error);
   }
 }

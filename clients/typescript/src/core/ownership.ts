@@ -33,6 +33,7 @@ export class Ownership {
   private hasNewFunctions?: boolean;
   private unknownNote?: string;
   private hasWarned = false;
+  private hasWaited = false;
 
   constructor(
     readonly key: Key,
@@ -133,9 +134,16 @@ export class Ownership {
     warnOfKey('idempotency key has no outcome', this.key, { reason }, this.log);
   }
 
-  /** Logs the outcome, from which an operator can reconcile the attempt if the process stops during the wait. */
+  /** Logs the outcome once, so that an operator can reconcile the attempt if the process stops during the wait. */
   warnOfWait(outcome: KnownOutcome): void {
+    if (this.hasWaited) return;
+    this.hasWaited = true;
     warnOfKey('waiting for the database to store an outcome', this.key, { outcome }, this.log);
+  }
+
+  warnOfLateRecord(): void {
+    const problem = 'record has committed for an attempt that was already finished, so check for duplicate rows';
+    warnOfKey(problem, this.key, {}, this.log);
   }
 
   /** Runs a call of a function of 0.6.0, or returns undefined on an older database. */

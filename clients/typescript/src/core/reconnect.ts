@@ -1,12 +1,15 @@
-// Retries the statements that end an attempt, so that a known outcome outlasts a restart of the database.
+// Retries the statements that end an attempt, so that a known outcome outlasts a restart or a switchover.
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Driver } from '../database/driver.js';
-import { isBrokenClient, isOutage, isPoolTimeout } from '../database/outage.js';
+import type { Query } from '../database/connection.js';
+import { type Database, isInOpenTransaction, toDriver } from '../database/driver.js';
+import { isBrokenClient, isConflict, isOutage, isPoolTimeout, isReadOnly } from '../database/outage.js';
 import { within } from '../support/timers.js';
 import type { KnownOutcome, Ownership } from './ownership.js';
 
-/** These retries replace a closed connection, without a warning. Only they may run `record` again. */
+/** These retries follow a closed connection or a conflict, without a warning. Only they may run `record` again. */
 const FIRST_PAUSES_MS = [0, 200];
+/** postgres.js itself retries a connection, so tries that take longer are logged as a wait. */
+const SILENT_MS = 2000;
 const MAX_WAIT_MS = 30_000;
 const MAX_PAUSE_MS = 250;
 
@@ -34,13 +37,24 @@ export function* backoff(end: number, maxMs: number): Generator<number> {
   for (let ms = 10, left; (left = end - performance.now()) > 0; ms *= 1.2) yield Math.min(ms, maxMs, left);
 }
 
+/**
+ * Throws if the transaction's connection is dead or read-only. SHOW takes no snapshot, so the isolation level can still
+ * be set. Without the comment, Pgpool-II could send it to a standby.
+ */
+export async function requireWritable(query: Query): Promise<void> {
+  const [row] = await query('/*NO LOAD BALANCE*/ SHOW transaction_read_only', []);
+  if (Object.values(row ?? {}).includes('on')) {
+    throw Object.assign(new Error('the database is read-only'), { code: '25006' });
+  }
+}
+
 /** The retries of one call of `attempt`. Unlike a route, it keeps its caller waiting, and may use any library's pool. */
 export class Reconnection {
   /** When the wait ends, by `performance.now()`. The first failure sets it. */
   private end = Infinity;
 
   constructor(
-    private readonly driver: Driver<unknown>,
+    private readonly database: Database<unknown>,
     private readonly owner: Ownership,
     private readonly leaseMs: number,
   ) {}
@@ -49,15 +63,9 @@ export class Reconnection {
     return performance.now() >= this.end;
   }
 
-  /** Throws unless the database responds. */
-  async probe(): Promise<true> {
-    await this.driver.transaction((_, query) => query('SELECT 1', []));
-    return true;
-  }
-
   /**
-   * Runs `ending`, and retries it twice if `mayRetry` accepts its error. Then continues to retry while the database is
-   * unavailable and `mayWait` allows it, for one lease, but at most 30 seconds.
+   * Runs `ending`, and retries it twice if `mayRetry` accepts its error. While `mayWait` allows it, also retries after
+   * temporary failures, for one lease or 30 seconds, whichever is shorter.
    */
   async run<T>(
     outcome: KnownOutcome,
@@ -65,13 +73,14 @@ export class Reconnection {
     mayRetry: (error: unknown) => boolean,
     mayWait: () => boolean = () => true,
   ): Promise<T> {
-    const mustWait = async (error: unknown) => mayWait() && !this.hasExpired && (await this.isUnavailable(error));
+    const mustWait = async (error: unknown) => mayWait() && !this.hasExpired && (await this.isTemporary(error));
     const onFailure = (error: unknown) => {
       this.end = Math.min(this.end, performance.now() + Math.min(this.leaseMs, MAX_WAIT_MS));
-      return mayRetry(error);
+      return isConflict(error) ? mayWait() : mayRetry(error);
     };
+    const slow = setTimeout(() => mayWait() && this.owner.warnOfWait(outcome), SILENT_MS);
     try {
-      return await retry(ending, onFailure, FIRST_PAUSES_MS);
+      return await retry(ending, onFailure, FIRST_PAUSES_MS).finally(() => clearTimeout(slow));
     } catch (error) {
       if (!(await mustWait(error))) throw error;
       this.owner.warnOfWait(outcome);
@@ -86,15 +95,17 @@ export class Reconnection {
     }
   }
 
-  private probeInTime(): Promise<true | undefined> {
-    return within(Math.max(1, this.end - performance.now()), this.probe());
+  /** Resolves to true if the database responds before the wait ends. */
+  private probeInTime(): Promise<boolean | undefined> {
+    const probe = toDriver(this.database).transaction((_, query) => query('SELECT 1', []));
+    return within(Math.max(1, this.end - performance.now()), probe.then(Boolean));
   }
 
-  /**
-   * An ORM can report the failure of its ROLLBACK instead of the lost connection. A single connection gives the same
-   * error, but gives it again for a probe.
-   */
-  private async isUnavailable(error: unknown): Promise<boolean> {
+  private async isTemporary(error: unknown): Promise<boolean> {
+    // In a transaction that the callback has left open, every retry would get the same error.
+    if (isConflict(error) || isReadOnly(error)) return !(await isInOpenTransaction(this.database).catch(() => false));
+    // An ORM can report the failure of its ROLLBACK instead of the lost connection. A single connection gives the same
+    // error, but gives it again for a probe.
     return isBrokenClient(error) ? this.probeInTime().then(Boolean, isOutage) : isOutage(error);
   }
 }

@@ -14,9 +14,9 @@ import {
   probeTransaction,
   type Query,
 } from './connection.js';
-import { isQueryTimeout } from './outage.js';
+import { isQueryTimeout, isReadOnly } from './outage.js';
 import { isPrisma, type PrismaClientLike, prismaTransaction } from './prisma.js';
-import { callbackTransaction, driverPools, supervise } from './shared-transaction/callback.js';
+import { callbackTransaction, supervise } from './shared-transaction/callback.js';
 import { isInRequest } from './shared-transaction/pool.js';
 import { abortedLate } from './shared-transaction/rejection-errors.js';
 import type { SharedTransaction } from './shared-transaction/transaction.js';
@@ -41,10 +41,6 @@ type Work<T> = (tx: ClientBase, query: Query, last: Query, row?: Row) => Promise
 
 export const isNodePostgres = (database: unknown): database is Pool | ClientBase =>
   !isPrisma(database) && (isPool(database) || hasMember(database, 'query')) && !hasMember(database, 'transaction');
-
-/** Whether the package does not know how this object begins a transaction. */
-export const isCustomDriver = (database: object): boolean =>
-  !isNodePostgres(database) && !isPrisma(database) && !driverPools.has(database);
 
 /** Adapts any supported database object to `Driver`. Throws `TypeError` for anything else. */
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
@@ -175,6 +171,8 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
     transaction.close(true);
     return result;
   } catch (error) {
+    // The pool would keep a connection to a former primary. `once` and `consume` may use a standby, for replays.
+    transaction.mustClose ||= !first && isReadOnly(error);
     await rollBack(transaction, 'ROLLBACK');
     throw error;
   }

@@ -16,8 +16,8 @@ const OUTAGE_CODES = [
   /^(08...|57P..|53300)$/,
   // Node.js. A server that stops removes its Unix socket, and a container's name may not resolve while it restarts.
   /^E(CONN(REFUSED|RESET|ABORTED)|PIPE|TIMEDOUT|(HOST|NET)(UNREACH|DOWN)|NOENT|NOTFOUND|AI_AGAIN)$/,
-  // postgres.js
-  /^(CONNECTION_CLOSED|CONNECT_TIMEOUT)$/,
+  // postgres.js. It reports CONNECTION_DESTROYED while none of its hosts is the primary.
+  /^(CONNECTION_CLOSED|CONNECTION_DESTROYED|CONNECT_TIMEOUT)$/,
   // Prisma: the server is unreachable, has timed out, has closed the connection, or has too many.
   /^P(1001|1008|1017|2037)$/,
 ];
@@ -40,9 +40,14 @@ const hasCode = (error: unknown, pattern: RegExp): boolean =>
   chain(error).some((each) => matches(each.originalCode ?? each.code ?? each.errorCode, pattern));
 const matches = (value: unknown, pattern: RegExp): boolean => typeof value === 'string' && pattern.test(value);
 
-/** Whether waiting can help. It cannot after any other error, such as that of a closed pool or a wrong password. */
+/** Whether the server is unreachable for now. That excludes a closed pool and a wrong password. */
 export const isOutage = (error: unknown): boolean =>
   OUTAGE_CODES.some((code) => hasCode(error, code)) || hasText(error, OUTAGE_MESSAGE);
+
+export const isReadOnly = (error: unknown): boolean => hasCode(error, /^25006$/);
+
+/** Whether the error is a serialization failure or a deadlock. Prisma reports both as P2034. */
+export const isConflict = (error: unknown): boolean => hasCode(error, /^(40001|40P01|P2034)$/);
 
 /** Whether a pool of node-postgres or Prisma had no connection in time. The defaults of other pools exceed the wait. */
 export const isPoolTimeout = (error: unknown): boolean =>

@@ -97,15 +97,6 @@ for (const call of ['begin_attempt', 'complete_attempt']) {
   });
 }
 
-test('a claim whose result never arrives is released', async () => {
-  let losses = 2;
-  const lossy = intercepting((text, run, client) => (losses-- > 0 ? run().then(() => cut(client)) : run()));
-  const { send, reaches, attempts } = route(created, { pool: lossy });
-  assert.deepEqual([(await send()).reason, attempts], ['unavailable', []]);
-  await reaches('released');
-  assert.equal((await send()).status, 201);
-});
-
 test('a response that cannot be stored is sent, and stored when the database returns', async () => {
   let isDown = false;
   const failing = intercepting((text, run, client) => (isDown && text.includes('complete') ? cut(client) : run()));

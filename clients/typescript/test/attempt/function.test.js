@@ -3,10 +3,8 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { inspect } from 'node:util';
-import { drizzle } from 'drizzle-orm/node-postgres';
 import pg from 'pg';
 import { attempt } from 'pg-idempotency';
-import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { admin, connection, count, insert, newPool, select } from '../support/database.js';
 import { gate, pool } from './support.js';
 
@@ -24,33 +22,6 @@ test('InProgressError has the remaining time of the lease', async () => {
   assert.equal(error.name, 'InProgressError');
   assert(Number.isInteger(error.retryAfterMs) && error.retryAfterMs > 1_800_000 && error.retryAfterMs <= 3_600_000);
 });
-
-for (const [kind, adapt] of Object.entries({ 'a pool': (db) => db, Drizzle: (db) => fromDrizzle(drizzle(db)) })) {
-  for (const [when, statement, isSent] of [
-    ['before BEGIN', 'begin', false],
-    ['before COMMIT', 'commit', false],
-    ['after COMMIT', 'commit', true],
-  ]) {
-    test(`${kind}: a connection that is lost ${when} is replaced, and record commits once`, async () => {
-      const scope = randomUUID();
-      let isDue = false;
-      class Client extends pg.Client {
-        async query(query, values) {
-          if (isDue && (query.text ?? query).toLowerCase() === statement) {
-            isDue = false;
-            if (isSent) await super.query(query, values);
-            this.connection.stream.destroy();
-          }
-          return super.query(query, values);
-        }
-      }
-      const record = (tx) => (tx.execute ? tx.execute(insert(scope)) : tx.query(insert(scope)));
-      const outcome = await call(adapt(newPool({ Client })), scope, () => ((isDue = true), CHARGE), { record });
-      assert.deepEqual([outcome.response, outcome.replayed, isDue], [CHARGE, false, false]);
-      assert.deepEqual([await stateOf(scope), await count(scope)], ['completed', 1]);
-    });
-  }
-}
 
 function carries(response) {
   return (error) => {

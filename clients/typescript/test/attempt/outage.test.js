@@ -1,4 +1,4 @@
-// When attempt() and routes wait for an unavailable database, and when they do not.
+// When attempt() and routes wait for an unavailable database, and when they do not. See also tests/sweep.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
@@ -54,19 +54,6 @@ for (const [outcome, provider, ifUnknown] of [
     assert.deepEqual([await state(), warnings.length], [ifUnknown, 1]);
   });
 }
-
-test('a claim whose confirmation is lost in a restart is released', async (t) => {
-  const { proxy, pool, call, state } = await setUp(t);
-  pool.once('connect', (client) =>
-    client.connection.prependListener('commandComplete', ({ text }) => {
-      if (text !== 'COMMIT') return;
-      proxy.fail([...RESTART, close]);
-      client.connection.removeAllListeners('readyForQuery').stream.destroy();
-    }),
-  );
-  await assert.rejects(call(assert.fail), /Connection terminated/);
-  assert.equal(await state(), 'released');
-});
 
 test('there is no wait once record has started', async (t) => {
   const { proxy, scope, warnings, call } = await setUp(t);
@@ -195,6 +182,17 @@ for (const [kind, adapt] of Object.entries({ plain: (db) => db, Drizzle: (db) =>
     }
   });
 }
+
+test('a transaction that the callback has left read-only fails without a wait', async (t) => {
+  const { pool, warnings, call } = await setUp(t);
+  const client = await pool.connect();
+  t.after(() => client.release(true));
+  await assert.rejects(
+    call(() => client.query('BEGIN READ ONLY').then(() => 'paid'), {}, client),
+    NOT_STORED,
+  );
+  assert.deepEqual(warnings, []);
+});
 
 for (const outcome of ['completed', 'released']) {
   test(`a route responds during an outage, and its attempt is ${outcome} afterward`, async () => {

@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
+import { inspect } from 'node:util';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import { CompiledQuery } from 'kysely';
 import { attempt, consume, NotPerformedError } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { gate } from '../attempt/support.js';
-import { count, insert, newPool, select } from '../support/database.js';
+import { admin, count, insert, newPool, select, until } from '../support/database.js';
 import { close, rejectWith, startOutageProxy } from '../support/outage.js';
 import { collectWarnings } from '../support/warnings.js';
 import { openLibraries } from './objects.js';
@@ -39,6 +40,14 @@ const uncheckedDriver = (knex) => ({
 });
 
 const stateOf = (scope) => select("SELECT state FROM idempotency.find_attempt($1, 'book:v1', 'k')", scope);
+
+// The next three commits of an outcome fail after `setval('conflicts', 1, false)`.
+await admin.query(`
+  CREATE SEQUENCE conflicts START 4;
+  CREATE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = public, pg_temp AS
+    $$ BEGIN PERFORM fail('40001') WHERE nextval('conflicts') <= 3; RETURN NULL; END $$;
+  CREATE CONSTRAINT TRIGGER conflict AFTER UPDATE ON idempotency.idempotency_record INITIALLY DEFERRED
+    FOR EACH ROW WHEN (NEW.state = 'completed' AND NEW.operation = 'book:v1') EXECUTE FUNCTION conflict()`);
 
 /** Opens the pool's connections, with transactions that wait for each other. */
 function fill(database) {
@@ -78,6 +87,30 @@ for (const [name, [choose, execute]] of Object.entries(LIBRARIES)) {
       const provider = () => (proxy.stop(), Promise.reject(new NotPerformedError('rate limited')));
       await assert.rejects(call(scope, provider), NotPerformedError);
       assert.equal(await stateOf(scope), 'released');
+    });
+
+    await t.test('a response outlasts a read-only server, on which record does not start', async (t) => {
+      t.mock.method(process, 'emitWarning', () => proxy.switchOver(false));
+      const provider = async () => {
+        proxy.switchOver(true);
+        // The warning must follow the read-only error, not a dead connection.
+        const isReadOnly = (error) => /read-only/.test(inspect(error));
+        await until(() => consume(database, 'fill', randomUUID(), null, () => {}).catch(isReadOnly));
+      };
+      for (const record of [undefined, t.mock.fn()]) {
+        assert.equal((await call(randomUUID(), provider, { record })).state, 'completed');
+        if (record) assert.equal(record.mock.callCount(), 1);
+      }
+    });
+
+    await t.test('a conflict at COMMIT is retried, unless record has run', async (t) => {
+      collectWarnings(t);
+      t.after(() => select("SELECT setval('conflicts', 4)"));
+      const [scope, record] = [randomUUID(), t.mock.fn()];
+      const provider = () => select("SELECT setval('conflicts', 1, false)");
+      assert.equal((await call(randomUUID(), provider)).state, 'completed');
+      await assert.rejects(call(scope, provider, { record }));
+      assert.deepEqual({ runs: record.mock.callCount(), state: await stateOf(scope) }, { runs: 1, state: 'unknown' });
     });
 
     await t.test('a closed pool fails without a wait', async (t) => {

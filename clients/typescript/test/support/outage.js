@@ -15,6 +15,13 @@ function fatal(sqlstate) {
   return message;
 }
 
+/** Adds a setting to a StartupMessage. */
+function readOnly(startup) {
+  const message = Buffer.concat([startup.subarray(0, -1), Buffer.from('default_transaction_read_only\0on\0\0')]);
+  message.writeInt32BE(message.length);
+  return message;
+}
+
 /** What can happen to a new connection during an outage. */
 export const close = (socket) => socket.destroy();
 export const hang = (socket) => socket.resume();
@@ -30,10 +37,19 @@ export async function startOutageProxy() {
     if (faults.length) return faults.shift()(client);
     const upstream = connect(UPSTREAM).on('error', () => client.destroy());
     client.on('close', () => upstream.destroy());
-    client.pipe(upstream).pipe(client);
+    upstream.pipe(client);
+    client.once('data', (startup) => {
+      upstream.write(proxy.isReadOnly ? readOnly(startup) : startup);
+      client.pipe(upstream);
+    });
   });
   const proxy = {
     connection: { ...connection, host: directory },
+    /** Closes every connection. New sessions are then read-only, or writable again. */
+    switchOver(isReadOnly) {
+      proxy.isReadOnly = isReadOnly;
+      clients.forEach(close);
+    },
     /** Breaks every connection, which its pool notices only by using it. Each new one then meets the next fault. */
     fail(nextFaults = []) {
       faults = [...nextFaults];
