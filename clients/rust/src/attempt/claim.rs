@@ -42,13 +42,10 @@ pub(super) async fn own(
     }
     drop(reports);
     // The claim may have committed although its result was lost.
-    let may_own = matches!(claim, Err(Error::Unavailable(_)));
+    let may_own = claim.is_err() && *owner.has_lost_result.get_mut();
     let _ = result.send(claim);
-    if owner.running.is_open() {
+    if may_own || owner.running.is_open() {
         owner.end(Ending::Release(NOT_STARTED), &mut owner.wait()).await;
-    } else if may_own {
-        // This does not wait, because every request that arrives during an outage gets here.
-        let _ = owner.release(NOT_STARTED).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Work outside the database: calls to a provider.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
 use serde::Serialize;
@@ -9,7 +10,7 @@ use sqlx::{PgConnection, PgPool, Row};
 use tracing::Instrument;
 
 use super::lease::{Ending, Lease, Owner};
-use super::reconnect::{Wait, reconnecting};
+use super::reconnect::{Wait, acquire_writable, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
 use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks};
@@ -83,10 +84,13 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
 /// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
-/// the response is stored on a new one; `record` runs at most once.
+/// the response is stored on a new one; `record` runs at most once. It can run after a recovery or a webhook has
+/// completed the attempt and written the same rows, so insert them with `ON CONFLICT DO NOTHING`. Such a run logs a
+/// warning.
 ///
-/// If the database is unavailable when `call` has returned a response or [`Failure::not_performed`], this waits for it
-/// for one lease, but at most 30 seconds. There is no wait once `record` has started.
+/// If the database is unavailable or read-only when `call` has returned a response or [`Failure::not_performed`], this
+/// keeps trying for one lease or 30 seconds, whichever is shorter. That limit does not end a first try. Once `record`
+/// has started, nothing is retried, not even after a serialization failure.
 ///
 /// **Do not send `COMMIT` in `record`.** Its earlier writes would commit, but the attempt would fail, so a retry or the
 /// recovery could repeat them. Behind a [pooler](crate#connection-poolers), do not ignore an error of `begin()` either.
@@ -131,7 +135,8 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///         &cents,
 ///         async |attempt| Ok(charge(&attempt.provider_key, cents).await?),
 ///         async |tx, charge: &String| {
-///             sqlx::query("INSERT INTO payments VALUES ($1, $2)").bind(charge).bind(user).execute(tx).await?;
+///             let insert = "INSERT INTO payments VALUES ($1, $2) ON CONFLICT (charge) DO NOTHING";
+///             sqlx::query(insert).bind(charge).bind(user).execute(tx).await?;
 ///             Ok(())
 ///         },
 ///     );
@@ -208,7 +213,8 @@ async fn store<T: Serialize + DeserializeOwned>(
     let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
     let status = encoded.http_status;
     let result = match wait.run(state(&encoded), || owner.fail_if_transient(status)).await {
-        Ok(None) => finish(owner, wait, &encoded, completion.response, record).await,
+        Ok(None) if encoded.refused => refuse(owner, wait, &encoded).await,
+        Ok(None) => complete(owner, wait, &encoded, completion.response, record).await,
         Ok(Some(_)) => {
             Err(Error::TransientStatus(Detail::new(format!("a response with status {status} is not final"))))
         }
@@ -217,8 +223,25 @@ async fn store<T: Serialize + DeserializeOwned>(
     result.map_err(|error| error.after_call(Some(encoded.response)))
 }
 
-/// Runs `record`, except for a refusal, and completes the attempt in the same transaction.
-async fn finish<T: DeserializeOwned>(
+/// Stores a refusal. It has no `record`, so the statement can be retried.
+async fn refuse<T: DeserializeOwned>(
+    owner: &Owner,
+    wait: &mut Wait<'_>,
+    encoded: &Completion<String>,
+) -> Result<Outcome<T>, Error> {
+    let tries = AtomicU32::new(0);
+    let statement = || {
+        tries.fetch_add(1, Relaxed);
+        statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token))
+    };
+    let row = wait.run(state(encoded), || owner.run(statement)).await?;
+    owner.running.set_open(false);
+    // If only the confirmation of a try was lost, its retry is no replay for the caller.
+    statements::outcome(&row).map(|it| Outcome { replayed: it.replayed && tries.into_inner() == 1, ..it })
+}
+
+/// Runs `record`, and completes the attempt in the same transaction.
+async fn complete<T: DeserializeOwned>(
     owner: &Owner,
     wait: &mut Wait<'_>,
     encoded: &Completion<String>,
@@ -226,20 +249,23 @@ async fn finish<T: DeserializeOwned>(
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
-    let begin = || async { Transaction::begin(transaction::acquire(&owner.pool).await?, "BEGIN").await };
+    let begin = || async { Transaction::begin(Box::new(acquire_writable(&owner.pool).await?), "BEGIN").await };
     let mut transaction = wait.run(state(encoded), || reconnecting(&owner.pool, begin)).await?;
     let result = async {
-        if !encoded.refused {
-            let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
-            // `protect_record` would take a snapshot, after which `record` could not choose its isolation level.
-            record(transaction.connection(), &response).await.map_err(failed)?;
-        }
+        let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
+        // `protect_record` would take a snapshot, after which `record` could not choose its isolation level.
+        record(transaction.connection(), &response).await.map_err(failed)?;
         transaction.verify_and_lower_fence().await?;
         let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)
     }
     .await;
-    transaction.end(result).await.inspect(|_| owner.running.set_open(false))
+    let outcome = transaction.end(result).await?;
+    owner.running.set_open(false);
+    if outcome.replayed {
+        owner.warn_of_late_record();
+    }
+    Ok(outcome)
 }
 
 fn state(completion: &Completion<String>) -> &'static str {

@@ -1,15 +1,18 @@
 //! One run of an attempt: renews its lease and records its end, for `attempt` and for routes in attempt mode.
 
 use std::error::Error as StdError;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{Either, join, select};
+use sqlx::pool::PoolConnection;
 use sqlx::postgres::PgRow;
-use sqlx::{PgPool, Row};
-use tokio::sync::{Notify, OnceCell};
+use sqlx::{PgPool, Postgres, Row};
+use tokio::sync::{OnceCell, SetOnce};
 
-use super::drain::Running;
+use super::drain::{Running, describe};
 use super::reconnect::{Wait, reconnecting};
 use crate::database::statements::{self, Statement, is_acquired};
 use crate::database::{Error, Key, UNDEFINED_FUNCTION};
@@ -65,14 +68,27 @@ pub(crate) struct Owner {
     has_new_functions: OnceCell<bool>,
     /// After an update, a session that has loaded the older library sees those functions but cannot call them.
     has_old_library: AtomicBool,
+    /// True if a statement was sent and then lost its connection, so that it may have committed.
+    pub has_lost_result: AtomicBool,
 }
 
 impl Owner {
     /// Registers a run that is about to claim its key.
     pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
         let running = Running::new(&key);
-        let (lease, may_have_acted, has_new_functions, has_old_library) = Default::default();
-        Self { pool, key, token, lease, autocommit, running, may_have_acted, has_new_functions, has_old_library }
+        let (lease, may_have_acted, has_new_functions, has_old_library, has_lost_result) = Default::default();
+        Self {
+            pool,
+            key,
+            token,
+            lease,
+            autocommit,
+            running,
+            may_have_acted,
+            has_new_functions,
+            has_old_library,
+            has_lost_result,
+        }
     }
 
     /// Reads the row with which `begin_attempt`, sent at `sent`, has acquired the key.
@@ -121,15 +137,24 @@ impl Owner {
 
     /// Runs `work` while renewing the lease. Then waits for a running renewal, which holds a lock on the record.
     pub async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
-        let done = Notify::new();
+        let done = SetOnce::new();
+        let renew = || async {
+            // During an outage, waiting for a connection would delay the outcome by the pool's `acquire_timeout`.
+            let connection = match select(pin!(done.wait()), pin!(self.pool.acquire())).await {
+                Either::Left(_) => return Ok(None),
+                Either::Right((connection, _)) => connection?,
+            };
+            let renewal = self.call("renew_attempt", "$5::interval").bind(statements::interval(self.key.lease));
+            self.run_on(connection, renewal).await.map(Some)
+        };
         let renewals = async {
             // The lease survives one failed renewal.
-            while tokio::time::timeout(self.key.lease / 3, done.notified()).await.is_err() {
+            while tokio::time::timeout(self.key.lease / 3, done.wait()).await.is_err() {
                 let sent = Instant::now();
-                let renew = || self.call("renew_attempt", "$5::interval").bind(statements::interval(self.key.lease));
-                match self.run(renew).await {
-                    Ok(row) if is_acquired(&row) => self.lease.confirm(sent, self.key.lease),
-                    Ok(_) => self.lease.lose(),
+                match reconnecting(&self.pool, renew).await {
+                    Ok(Some(row)) if is_acquired(&row) => self.lease.confirm(sent, self.key.lease),
+                    Ok(Some(_)) => self.lease.lose(),
+                    Ok(None) => {}
                     Err(error) => {
                         tracing::warn!(target: LOG, error = &error as &dyn StdError, "could not renew the lease")
                     }
@@ -138,10 +163,10 @@ impl Owner {
         };
         let work = async {
             let result = work.await;
-            done.notify_one();
+            let _ = done.set(());
             result
         };
-        futures_util::future::join(work, renewals).await.0
+        join(work, renewals).await.0
     }
 
     /// Starts the time limit for storing this run's outcome.
@@ -163,7 +188,7 @@ impl Owner {
     }
 
     /// Ends a run that has done nothing.
-    pub async fn release(&self, note: &str) -> Result<(), Error> {
+    async fn release(&self, note: &str) -> Result<(), Error> {
         self.transition("release_attempt", note).await.inspect_err(log_not_ended)?;
         self.running.set_open(false);
         if self.may_have_acted.load(Relaxed) {
@@ -219,7 +244,7 @@ impl Owner {
 
     /// Commits one statement. The token makes it safe to send it again.
     pub async fn run(&self, statement: impl Fn() -> Statement) -> Result<PgRow, Error> {
-        reconnecting(&self.pool, || self.run_once(statement())).await
+        reconnecting(&self.pool, || async { self.run_on(self.pool.acquire().await?, statement()).await }).await
     }
 
     /// Runs a function of version 0.6.0, or returns `None`.
@@ -236,11 +261,25 @@ impl Owner {
         }
     }
 
-    async fn run_once(&self, statement: Statement) -> Result<PgRow, Error> {
-        if self.autocommit {
-            return statements::first_call(&mut *self.pool.acquire().await?, &self.key.options, statement).await;
+    async fn run_on(&self, mut connection: PoolConnection<Postgres>, statement: Statement) -> Result<PgRow, Error> {
+        let result = if self.autocommit {
+            statements::first_call(&mut connection, &self.key.options, statement).await
+        } else {
+            let rows = statements::fetch_in_transaction(&mut connection, statement).await;
+            rows.and_then(|mut rows| rows.pop().ok_or(sqlx::Error::RowNotFound)).map_err(Error::from)
+        };
+        match &result {
+            // The pool would keep a connection to a former primary.
+            Err(error) if error.is_read_only() => connection.close_on_drop(),
+            Err(error) if error.is_outage() => self.has_lost_result.store(true, Relaxed),
+            _ => {}
         }
-        Ok(statements::fetch_pooled(&self.pool, statement).await?.pop().ok_or(sqlx::Error::RowNotFound)?)
+        result
+    }
+
+    pub fn warn_of_late_record(&self) {
+        let problem = "record has committed for an attempt that was already finished, so check for duplicate rows";
+        tracing::warn!(target: LOG, "{problem}: {}", describe(&self.key));
     }
 
     /// Builds a call whose arguments are the key, the token and `argument`, which the caller binds from `$5`.

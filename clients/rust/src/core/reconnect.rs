@@ -1,18 +1,33 @@
-//! Retries the statements of an attempt, so that a known outcome outlasts a restart of the database.
+//! Retries the statements of an attempt, so that a known outcome outlasts a restart or a switchover.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use sqlx::PgPool;
+use sqlx::pool::PoolConnection;
+use sqlx::{Executor, PgPool, Postgres, Row};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::drain::{describe, quote};
-use crate::database::{Error, Key};
+use crate::database::{Detail, Error, Key};
 
 const LOG: &str = "pg_idempotency::owner";
 const MAX_WAIT: Duration = Duration::from_secs(30);
+/// A first try that takes longer is logged as a wait.
+const SILENT_TRY: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// Acquires a connection. If it is read-only, closes it and reports an outage.
+pub(crate) async fn acquire_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, Error> {
+    let mut connection = pool.acquire().await?;
+    // Without the comment, Pgpool-II could send this to a standby.
+    if connection.fetch_one("/*NO LOAD BALANCE*/ SHOW transaction_read_only").await?.try_get::<&str, _>(0)? == "on" {
+        connection.close_on_drop();
+        return Err(Error::Unavailable(Detail::new("the database is read-only")));
+    }
+    Ok(connection)
+}
 
 /// Retries `action` after a temporary failure other than a pool or lock timeout. The number of tries exceeds the pool's
 /// size, because after a restart of the server, every idle connection fails once.
@@ -39,12 +54,12 @@ pub(crate) struct Wait<'a> {
     may_retry: fn(&Error) -> bool,
     /// Dropped when the wait begins, which lets a route's response leave.
     client: Option<oneshot::Sender<()>>,
-    has_begun: bool,
+    has_logged: bool,
     pub has_expired: bool,
 }
 
 impl<'a> Wait<'a> {
-    /// Waits only during an outage, for one lease, but at most `MAX_WAIT`, because the caller waits too.
+    /// Retries for one lease or `MAX_WAIT`, whichever is shorter, because the caller waits too.
     pub fn new(pool: &'a PgPool, key: &'a Key) -> Self {
         let (start, limit) = (Instant::now(), key.lease.min(MAX_WAIT));
         Self {
@@ -52,9 +67,9 @@ impl<'a> Wait<'a> {
             key,
             start,
             limit,
-            may_retry: Error::is_outage,
+            may_retry: |error| error.is_outage() || error.is_read_only() || error.is_conflict(),
             client: None,
-            has_begun: false,
+            has_logged: false,
             has_expired: false,
         }
     }
@@ -71,7 +86,15 @@ impl<'a> Wait<'a> {
         F: Future<Output = Result<T, Error>>,
     {
         let mut pause = FIRST_PAUSE;
-        let mut result = action().await;
+        let mut first_try = pin!(action());
+        // sqlx itself retries a refused connection, until the pool's `acquire_timeout`.
+        let mut result = match timeout(SILENT_TRY, &mut first_try).await {
+            Ok(result) => result,
+            Err(_) => {
+                self.log(outcome);
+                first_try.await
+            }
+        };
         loop {
             let remaining = self.limit.saturating_sub(self.start.elapsed());
             let error = match result {
@@ -82,7 +105,8 @@ impl<'a> Wait<'a> {
                 self.has_expired = true;
                 return Err(error);
             }
-            self.begin(outcome);
+            self.log(outcome);
+            drop(self.client.take());
             let retry = async {
                 sleep(pause).await;
                 action().await
@@ -96,11 +120,10 @@ impl<'a> Wait<'a> {
     }
 
     /// Logs the outcome, from which an operator can reconcile the attempt if the process stops during the wait.
-    fn begin(&mut self, outcome: &str) {
-        if !std::mem::replace(&mut self.has_begun, true) {
+    fn log(&mut self, outcome: &str) {
+        if !std::mem::replace(&mut self.has_logged, true) {
             let (key, outcome) = (describe(self.key), quote(outcome));
             tracing::warn!(target: LOG, "waiting for the database to store an outcome: {key} outcome={outcome}");
-            drop(self.client.take());
         }
     }
 }

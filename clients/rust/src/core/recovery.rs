@@ -60,8 +60,8 @@ impl<E: Into<Error>> From<E> for NoVerdict {
         let error = error.into();
         match error {
             Error::StaleAttempt(_) | Error::WrongState(_) => Self::Raced,
-            // A lock timeout, a serialization failure or a deadlock.
-            _ if ["55P03", "40001", "40P01"].iter().any(|code| error.has_sqlstate(code)) => Self::Raced,
+            // 55P03 is a lock timeout.
+            _ if error.is_conflict() || error.has_sqlstate("55P03") => Self::Raced,
             // 42501 is insufficient_privilege.
             _ if matches!(error, Error::Unavailable(_)) || error.has_sqlstate("42501") => Self::Fatal(error),
             _ => Self::Failed(error.into()),

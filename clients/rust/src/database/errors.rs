@@ -248,7 +248,12 @@ impl Error {
         matches!(self, Self::Unavailable(_)) && self.cause().and_then(reported).is_none_or(is_listed)
     }
 
-    /// Returns true if a write failed in a read-only transaction, as it does after application code has ended ours.
+    /// Returns true for a serialization failure or a deadlock.
+    pub(crate) fn is_conflict(&self) -> bool {
+        self.has_sqlstate("40001") || self.has_sqlstate("40P01")
+    }
+
+    /// Returns true if a write failed in a read-only transaction: on a standby, or after application code has ended ours.
     pub(crate) fn is_read_only(&self) -> bool {
         self.has_sqlstate("25006")
     }

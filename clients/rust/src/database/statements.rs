@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool, Postgres, Row};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, PgPool, Postgres, Row};
 
 use super::checks;
 use super::errors::{Detail, Error};
@@ -185,7 +185,14 @@ pub(crate) async fn prepare_replay(connection: &mut PgConnection, options: &Opti
 
 /// Runs one statement in a transaction, which keeps an unnamed statement on one connection of a pooler.
 pub(crate) async fn fetch_pooled(pool: &PgPool, statement: Statement) -> sqlx::Result<Vec<PgRow>> {
-    let mut transaction = pool.begin().await?;
+    fetch_in_transaction(&mut *pool.acquire().await?, statement).await
+}
+
+pub(crate) async fn fetch_in_transaction(
+    connection: &mut PgConnection,
+    statement: Statement,
+) -> sqlx::Result<Vec<PgRow>> {
+    let mut transaction = connection.begin().await?;
     let rows = statement.fetch_all(&mut *transaction).await;
     // Dropping the transaction would only queue its rollback.
     if rows.is_ok() {

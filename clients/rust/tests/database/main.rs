@@ -21,7 +21,6 @@ mod nesting;
 mod once;
 mod options;
 mod outage;
-mod proxy;
 mod record;
 mod recovery;
 mod replay;

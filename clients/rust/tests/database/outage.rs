@@ -1,17 +1,49 @@
-//! The function `attempt` and routes in attempt mode, when the database is unavailable after the provider call.
+//! The limits and the log of the wait for an unavailable database. tests/sweep has the faults at each step.
 
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use futures_util::future::try_join_all;
 use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Mode};
 use pg_idempotency::{Completion, Error, Failure, attempt};
-use sqlx::PgConnection;
+use sqlx::PgPool;
+use sqlx::postgres::PgConnectOptions;
+use tokio::net::TcpSocket;
 
-use crate::proxy::Proxy;
 use crate::support::{Database, Log, app, insert, key, keyed, send};
 
 const WAITING: &str = "waiting for the database to store an outcome";
+
+/// A pool that reuses no connection, so that a wrong address acts as an outage.
+#[derive(Clone)]
+struct Server {
+    pool: PgPool,
+    address: PgConnectOptions,
+}
+
+impl Server {
+    fn new(database: &Database) -> Self {
+        let address = (*database.pool.connect_options()).clone();
+        let options = database.pool.options().clone().before_acquire(|_, _| Box::pin(async { Ok(false) }));
+        Self { pool: options.acquire_timeout(Duration::from_secs(3600)).connect_lazy_with(address.clone()), address }
+    }
+
+    fn fail(&self) {
+        self.pool.set_connect_options(self.address.clone().socket(env!("CARGO_TARGET_TMPDIR")));
+    }
+
+    fn restore(&self) {
+        self.pool.set_connect_options(self.address.clone());
+    }
+}
+
+async fn until_waiting(log: &Log) {
+    let logged = async {
+        while log.count(WAITING) == 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), logged).await.expect("the wait was not logged");
+}
 
 fn provider(outcome: &str) -> Result<Completion<String>, Failure> {
     match outcome {
@@ -25,7 +57,7 @@ fn provider(outcome: &str) -> Result<Completion<String>, Failure> {
 #[tokio::test]
 async fn known_outcome_outlasts_an_outage() {
     let database = Database::new(2).await;
-    let proxy = Proxy::new(&database).await;
+    let server = Server::new(&database);
     for (name, outcome, meanwhile, state, error) in [
         ("response", "completed", None, "completed", None),
         ("refusal", "refused", None, "refused", None),
@@ -36,23 +68,21 @@ async fn known_outcome_outlasts_an_outage() {
     ] {
         let (log, _guard) = Log::capture();
         let call = async |_| {
-            proxy.fail();
+            server.fail();
             provider(outcome)
         };
         let restart = async {
-            while log.count(WAITING) == 0 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            until_waiting(&log).await;
             if let Some(function) = meanwhile {
                 let call = format!("idempotency.{function}(scope, operation, request_key, token, 'by the test')");
                 database
                     .text(&format!("SELECT {call} FROM idempotency.find_attempt('ada', 'order:v1', '{name}')"))
                     .await;
             }
-            proxy.restore();
+            server.restore();
             std::future::pending().await
         };
-        let run = attempt(&proxy.pool, key(name), &(), call, async |tx, id| Ok(insert(tx, id).await.map(drop)?));
+        let run = attempt(&server.pool, key(name), &(), call, async |tx, id| Ok(insert(tx, id).await.map(drop)?));
         let result = tokio::select! { result = run => result, never = restart => never };
         assert!(format!("{result:?}").contains(error.unwrap_or("Ok(")), "{name}: {result:?}");
         assert_eq!(database.settled("order:v1", name).await, state);
@@ -62,35 +92,36 @@ async fn known_outcome_outlasts_an_outage() {
     }
 }
 
+/// sqlx retries a refused connection until the pool's `acquire_timeout`, for the renewal as for the outcome.
 #[tokio::test]
-async fn pool_of_dead_connections_is_replaced() {
-    let database = Database::new(5).await;
-    let proxy = Proxy::new(&database).await;
-    for outcome in ["completed", "released"] {
-        let call = async |_| {
-            drop(try_join_all((0..5).map(|_| proxy.pool.acquire())).await?);
-            while proxy.pool.num_idle() < 5 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            proxy.fail();
-            proxy.restore();
-            provider(outcome)
-        };
-        let _ = attempt(&proxy.pool, key(outcome), &(), call, async |_, _| Ok(())).await;
-        assert_eq!(database.settled("order:v1", outcome).await, outcome);
-    }
+async fn wait_is_logged_while_connections_are_refused_and_a_renewal_is_in_flight() {
+    let (server, lease) = (Server::new(&Database::new(2).await), Duration::from_millis(300));
+    let (log, _guard) = Log::capture();
+    let refusing = TcpSocket::new_v4().unwrap();
+    refusing.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let call = async |_| {
+        server.pool.set_connect_options(server.address.clone().host("127.0.0.1").port(refusing.local_addr()?.port()));
+        tokio::time::sleep(lease).await;
+        provider("completed")
+    };
+    let run = attempt(&server.pool, key("k").lease(lease), &(), call, async |_, _| Ok(()));
+    let restart = async {
+        until_waiting(&log).await;
+        server.restore();
+    };
+    assert_eq!(tokio::join!(run, restart).0.unwrap().response, "ch_1");
 }
 
 #[tokio::test]
 async fn wait_ends_with_the_lease() {
-    let proxy = Proxy::new(&Database::new(1).await).await;
+    let server = Server::new(&Database::new(1).await);
     let (log, _guard) = Log::capture();
     let call = async |_| {
-        proxy.fail();
+        server.fail();
         provider("completed")
     };
     let short = key("k").lease(Duration::from_millis(500));
-    let error = attempt(&proxy.pool, short, &(), call, async |_, _| panic!("record ran")).await.unwrap_err();
+    let error = attempt(&server.pool, short, &(), call, async |_, _| panic!("record ran")).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable(_)));
     assert_eq!((error.response::<String>().as_deref(), log.count("has no outcome")), (Some("ch_1"), 1));
 }
@@ -99,15 +130,15 @@ async fn wait_ends_with_the_lease() {
 #[tokio::test]
 async fn first_try_that_outlasts_the_wait_is_the_last() {
     let database = Database::new(1).await;
-    let (proxy, lease) = (Proxy::new(&database).await, Duration::from_millis(100));
+    let (server, lease) = (Server::new(&database), Duration::from_millis(100));
     let (log, _guard) = Log::capture_up_to(tracing::Level::DEBUG);
     let call = async |_| {
-        proxy.fail();
+        server.fail();
         // This blocks the test's only thread during the first try.
         tokio::spawn(async move { std::thread::sleep(lease) });
         provider("completed")
     };
-    let error = attempt(&proxy.pool, key("k").lease(lease), &(), call, async |_, _| Ok(())).await.unwrap_err();
+    let error = attempt(&server.pool, key("k").lease(lease), &(), call, async |_, _| Ok(())).await.unwrap_err();
     assert_eq!(error.response::<String>().as_deref(), Some("ch_1"));
     assert_eq!((log.count("could not end the attempt"), log.count("has no outcome")), (0, 1));
 }
@@ -116,23 +147,18 @@ async fn first_try_that_outlasts_the_wait_is_the_last() {
 async fn other_failures_do_not_wait() {
     let database = Database::new(1).await;
     let (log, _guard) = Log::capture();
-    for (fault, outcome) in
-        [("in call", "unknown"), ("in record", "completed"), ("closed", "completed"), ("closed", "released")]
-    {
-        let proxy = Proxy::new(&database).await;
+    for (fault, outcome) in [("in call", "unknown"), ("closed", "completed"), ("closed", "released")] {
+        let server = Server::new(&database);
         let call = async |_| {
             match fault {
-                "in call" => proxy.fail(),
-                "closed" => proxy.pool.close().await,
+                "in call" => server.fail(),
+                "closed" => server.pool.close().await,
                 _ => {}
             }
             provider(outcome)
         };
-        let record = async |_: &mut PgConnection, _: &String| {
-            proxy.fail();
-            Ok(())
-        };
-        let error = attempt(&proxy.pool, key(format!("{fault} {outcome}")), &(), call, record).await.unwrap_err();
+        let error =
+            attempt(&server.pool, key(format!("{fault} {outcome}")), &(), call, async |_, _| Ok(())).await.unwrap_err();
         assert_eq!((error.response::<String>().is_some(), log.count(WAITING)), (outcome == "completed", 0), "{fault}");
     }
 }
@@ -142,8 +168,8 @@ async fn route_responds_during_an_outage_and_stores_its_outcome_afterward() {
     let database = Database::new(1).await;
     let (log, _guard) = Log::capture();
     for (outcome, status) in [("completed", StatusCode::CREATED), ("released", StatusCode::TOO_MANY_REQUESTS)] {
-        let proxy = Proxy::new(&database).await;
-        let failing = proxy.clone();
+        let server = Server::new(&database);
+        let failing = server.clone();
         let handler = async move |attempt: CurrentAttempt| {
             if attempt.number > 1 {
                 return StatusCode::CREATED;
@@ -154,9 +180,12 @@ async fn route_responds_during_an_outage_and_stores_its_outcome_afterward() {
             }
             status
         };
-        let app = app(handler, IdempotencyLayer::new(proxy.pool.clone(), |_| "ada").mode(Mode::Attempt));
+        let app = app(
+            handler,
+            IdempotencyLayer::new(server.pool.clone(), |_| "ada").mode(Mode::Attempt).attempt_pool(server.pool.clone()),
+        );
         assert_eq!(send(&app, keyed(outcome)).await.status, status.as_u16());
-        proxy.restore();
+        server.restore();
         assert_eq!(database.settled("http:v1", outcome).await, outcome);
         let retry = send(&app, keyed(outcome)).await;
         assert_eq!((retry.status, retry.replayed), (201, outcome == "completed"));
