@@ -12,7 +12,7 @@ import pytest
 from harness.shell import ROOT, bash
 
 # Each tier is a marker. The first tests of the tiers start in this order, so that slow builds overlap.
-TIERS = """rust conformance typescript site package python recipes clients upgrade life lint_scripts migrations
+TIERS = """rust conformance typescript site package python sweep recipes clients upgrade life lint_scripts migrations
     quick_start stress_tests release cluster pgtest stress lint harness regress regress_spi isolation isolation_spi
     differential hosted docs demo""".split()
 # The group "quick" has these tiers and the tests marked quick. It needs one build. The group "long" has all the rest.
