@@ -15,6 +15,7 @@ from pg_idempotency import (
     OutcomeUnknownError,
     RequestMismatchError,
     Result,
+    StaleAttemptError,
     attempt,
     consume,
 )
@@ -83,7 +84,11 @@ def post_mail(url: str, current: Attempt) -> Result:
     return Result(None, http_status=status)
 
 
-@app.task(**OPTIONS)
+# If a failover has lost the attempt, a retry would send again.
+MAIL_FINAL = *FINAL, StaleAttemptError
+
+
+@app.task(**OPTIONS | {"dont_autoretry_for": MAIL_FINAL})
 def send_mail(task: Task, mail: dict[str, str]) -> None:
     post = partial(post_mail, os.environ["MAIL_URL"])
     with Session(engine) as session:

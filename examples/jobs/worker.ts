@@ -7,7 +7,7 @@ import {
 import pg from 'pg';
 import {
   type Attempt, attempt, consume, InProgressError, NotPerformedError,
-  OutcomeUnknownError, RequestMismatchError, Result,
+  OutcomeUnknownError, RequestMismatchError, Result, StaleAttemptError,
 } from 'pg-idempotency';
 import { connection, type Mail, mails, type Order } from './queues.js';
 
@@ -83,7 +83,12 @@ async function postMail({ request }: Attempt<Mail>) {
 
 async function sendMail(job: Job<Mail>): Promise<void> {
   const outcome = await attempt(
-    pool, 'mail', 'send-mail:v1', job.id!, job.data, postMail);
+    pool, 'mail', 'send-mail:v1', job.id!, job.data, postMail,
+  ).catch((error) => {
+    if (!(error instanceof StaleAttemptError)) throw error;
+    // If a failover has lost the attempt, a retry would send again.
+    throw new UnrecoverableError(String(error));
+  });
   if (outcome.state === 'refused') {
     throw new UnrecoverableError(`status ${outcome.httpStatus}`);
   }

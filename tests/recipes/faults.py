@@ -108,6 +108,19 @@ def stopped_server() -> Iterator[None]:
 
 
 @contextmanager
+def standby() -> Iterator[str]:
+    """Runs a streaming standby of that server during the block, and yields its host."""
+    script = """set -e; . tests/harness/scenario.sh; . tests/harness/standby.sh
+                create_standby; standby_ctl start; echo "$STANDBY"; cat"""
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(["bash", "-c", script], cwd=ROOT, text=True, **pipes) as process, connect() as primary:
+        assert (host := process.stdout.readline().strip()).startswith("/"), host
+        until(lambda: count(primary, "pg_stat_replication WHERE state = 'streaming'"))
+        primary.close()
+        yield host
+
+
+@contextmanager
 def lost_commit_reply():
     """Sends new connections through a proxy, which closes one of them in place of the first reply to COMMIT."""
     host, port, lost = os.environ["PGHOST"], os.environ["PGPORT"], []

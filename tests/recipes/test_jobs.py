@@ -5,6 +5,7 @@ with an attempt that says why.
 """
 
 import json
+import os
 import re
 import socket
 import ssl
@@ -28,6 +29,7 @@ from faults import (
     lost_commit_reply,
     paused,
     reset,
+    standby,
     stopped_server,
     trigger,
     until,
@@ -103,13 +105,17 @@ class Shop:
         for job in jobs:
             until(lambda job=job: self.queue.drain() and self.queue.outcome(job) in ("succeeded", "failed"))
 
+    def waits_or_has_ended(self) -> bool:
+        warning = f'waiting for the database.* key="{self.mails[0]}"'
+        return bool(re.search(warning, self.queue.log.read_text()) or self.queue.outcome(self.mails[0]))
+
     def disconnect(self) -> None:
         assert value(self.database, f"SELECT count(pg_terminate_backend(pid, {PATIENCE}000)) FROM {OTHER_SESSIONS}")
 
     def orders(self) -> list[str]:
         return value(self.database, "SELECT ARRAY(SELECT item FROM orders WHERE customer = %s)", self.job)
 
-    def check(self, first_mail: tuple[int, str, str]) -> None:
+    def check(self, first_mail: tuple[int, str | None, str]) -> None:
         self.await_jobs(self.job)
         assert (self.orders(), self.queue.outcome(self.job)) == (["lamp"], "succeeded")
         self.await_jobs(*self.mails)
@@ -196,20 +202,35 @@ def responses(script: list[Step], shop: Shop) -> None:
     shop.place_order()
 
 
-def disconnect_while_sending(script: list[Step], shop: Shop) -> None:
-    shop.script += script
-    with shop.sending():
-        shop.disconnect()
-
-
 def restart_while_sending(script: list[Step], shop: Shop) -> None:
     """The provider responds while PostgreSQL is down. It stays down until the worker waits for it, or has given up."""
     shop.script += script
-    warning = re.compile(f'waiting for the database.* key="{shop.mails[0]}"')
     with shop.sending(), stopped_server():
         shop.may_respond.set()
-        until(lambda: warning.search(shop.queue.log.read_text()) or shop.queue.outcome(shop.mails[0]))
+        until(shop.waits_or_has_ended)
     shop.database = shop.stack.enter_context(connect())
+
+
+def switchover_while_sending(shop: Shop) -> None:
+    """The worker's address leads to a standby, which is promoted once the worker waits for it, or has given up."""
+    successor, address = shop.stack.enter_context(standby()), shop.queue.folder / "primary"
+    address.symlink_to(os.environ["PGHOST"])
+    shop.stack.enter_context(pytest.MonkeyPatch.context()).setenv("PGHOST", str(address))
+    shop.queue.kill()  # Only a new worker uses that address.
+    shop.stack.callback(shop.queue.kill)
+    with shop.sending():
+        shop.stack.enter_context(stopped_server())
+        address.unlink()
+        address.symlink_to(successor)
+    until(shop.waits_or_has_ended)
+    shop.database = shop.stack.enter_context(connect())
+    assert value(shop.database, "SELECT pg_promote()")
+
+
+def lost_attempt(shop: Shop) -> None:
+    """As after a failover to a standby that had not received the attempt."""
+    with shop.sending():
+        shop.database.execute("DELETE FROM idempotency.idempotency_record WHERE request_key = %s", shop.mails[:1])
 
 
 def kill_while_sending(shop: Shop) -> None:
@@ -240,7 +261,7 @@ def shutdown_while_sending(shop: Shop) -> None:
 
 
 LOCK_TIMEOUT = "SET LOCAL lock_timeout = '50ms'; PERFORM pg_advisory_xact_lock(1)"
-FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str, str]]] = {
+FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str | None, str]]] = {
     "duplicate": (duplicate, DONE),
     "kill_before_commit": (kill_before_commit, DONE),
     "kill_after_commit": (kill_after_commit, DONE),
@@ -261,10 +282,10 @@ FAULTS: dict[str, tuple[Callable[[Shop], None], tuple[int, str, str]]] = {
     # A client that retried or followed the redirect would report the 429, and the next delivery would send again.
     "lost_response_then_429": (partial(responses, [(True, None), THROTTLED]), UNKNOWN),
     "redirect_then_429": (partial(responses, [(True, 307), THROTTLED]), UNKNOWN),
-    "disconnect_while_sending": (partial(disconnect_while_sending, []), DONE),
-    "disconnect_then_429": (partial(disconnect_while_sending, [THROTTLED]), DONE),
     "restart_after_sending": (partial(restart_while_sending, []), DONE),
     "restart_after_429": (partial(restart_while_sending, [THROTTLED]), DONE),
+    "switchover_while_sending": (switchover_while_sending, DONE),
+    "lost_attempt": (lost_attempt, (1, None, "failed")),
     "kill_while_sending": (kill_while_sending, UNKNOWN),
     "kill_after_sending": (kill_after_sending, DONE),
     "shutdown_while_sending": (shutdown_while_sending, DONE),
