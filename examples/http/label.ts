@@ -10,7 +10,8 @@ export async function ship(pool: Pool, buyLabel: BuyLabel, customer: string, ord
   const outcome = await attempt<object, string | null>(
     pool, customer, 'label:v1', `order-${order}`, { address },
     async ({ providerKey }) => (await buyLabel(providerKey, address)) ?? new Result(null, { httpStatus: 400, refused: true }),
-    { record: (tx, label) => tx.query('INSERT INTO labels VALUES ($1, $2)', [label, order]) },
+    // A recovery may already have written the row.
+    { record: (tx, label) => tx.query('INSERT INTO labels VALUES ($1, $2) ON CONFLICT DO NOTHING', [label, order]) },
   );
   return outcome.response;
 }

@@ -9,5 +9,10 @@ const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });
 // The mock of Stripe stands in for the carrier, because it deduplicates by key.
 const call = async (idempotencyKey) => (await intents().create({ amount: 50, payment_method: 'none' }, { idempotencyKey })).id;
 
-const buyLabel = async (providerKey) => call(providerKey).then((id) => (address === 'nowhere' ? null : id));
+async function buyLabel(providerKey) {
+  const id = await call(providerKey);
+  // A recovery writes the row before record runs.
+  if (address === 'recovered') await pool.query('INSERT INTO labels VALUES ($1, 1)', [id]);
+  return address === 'nowhere' ? null : id;
+}
 console.log(await ship(pool, buyLabel, name, 1, address));

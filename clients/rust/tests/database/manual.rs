@@ -29,7 +29,7 @@ mod attempt {
     async fn sends_each_receipt_or_leaves_it_unknown() {
         super::assert_on_page(include_str!("manual/attempt.rs"));
         let database = super::Database::new(1).await;
-        sqlx::query("CREATE TABLE receipts (id text, address text)").execute(&database.pool).await.unwrap();
+        sqlx::query("CREATE TABLE receipts (id text UNIQUE, address text)").execute(&database.pool).await.unwrap();
         let deliver = async |job, reply| send_receipt(&database.pool, job, "ada", async |_| reply).await;
         let accepted = |id: &str| Ok(Reply::Accepted { id: id.into() });
 
@@ -40,6 +40,8 @@ mod attempt {
         for reply in [Ok(Reply::InvalidAddress), accepted("third")] {
             assert!(deliver("invalid", reply).await.unwrap().refused);
         }
+        // The row already exists, as it does after a recovery.
+        assert_eq!(deliver("recovered", accepted("first")).await.unwrap().response, "first");
         let timeout = Err(std::io::ErrorKind::TimedOut.into());
         assert!(matches!(deliver("lost", timeout).await, Err(Error::ResponseNotStored(_))));
         assert!(matches!(deliver("lost", accepted("fourth")).await, Err(Error::OutcomeUnknown(_))));

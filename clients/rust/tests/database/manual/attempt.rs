@@ -21,7 +21,8 @@ async fn send_receipt(
         Reply::RateLimited => Err(Failure::not_performed("429")),
     };
     attempt(pool, key, &to, call, async |tx, id| {
-        let sql = "INSERT INTO receipts VALUES ($1, $2)";
+        let sql = "INSERT INTO receipts VALUES ($1, $2)
+                   ON CONFLICT (id) DO NOTHING";
         sqlx::query(sql).bind(id).bind(to).execute(tx).await?;
         Ok(())
     })
