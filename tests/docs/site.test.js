@@ -169,10 +169,10 @@ test('on a phone, code wraps, and only printed output scrolls', async (t) => {
   assert.deepEqual({ sql: await scrolls('sql'), text: await scrolls('text') }, { sql: false, text: true });
 });
 
-test("a phone shows an option's meaning at full width, with its column's heading", async (t) => {
+test("a phone shows a term's meaning at full width, with its column's heading", async (t) => {
   const page = await openTab(t, 360);
-  await page.goto(`${base}http-reference.html`);
-  const meaning = page.locator('td', { hasText: 'The header that contains the key' });
+  await page.goto(`${base}concepts.html`);
+  const meaning = page.locator('td', { hasText: 'The ID that the client chooses' });
   const { x, width } = await meaning.boundingBox();
   assert.ok(x >= 0 && x + width <= 360 && width > 240, `the meaning is at ${x}, and ${width} wide`);
   assert.match(await meaning.evaluate((cell) => getComputedStyle(cell, '::before').content), /Meaning/);

@@ -53,7 +53,7 @@ def test_pg_cron(sh: Shell, start_server: Callable[..., None], edition: str) -> 
                       CREATE ROLE shop_owner LOGIN CREATEDB; CREATE DATABASE shop OWNER shop_owner""")
     owner("\n".join([EDITIONS[edition], grants, block("set-a-retention"), EXPIRED]))
 
-    administrator(block("schedule-the-purge", "cron.schedule"))
+    administrator(block("special-cases", "cron.schedule"))
     assert administrator("SELECT database, username, schedule FROM cron.job") == "shop|jobs|*/10 * * * *"
     administrator("SELECT cron.alter_job(jobid, schedule => '@reboot') FROM cron.job")
     assert (run_job(), owner(REMAINING)) == ("jobs|failed|connection failed", "2500")

@@ -13,7 +13,7 @@ PAGE = "external-calls.md"
 EXAMPLE = ROOT / "examples/sql-attempts/README.md"
 WORKER = Recipe(PAGE, "A payment through a provider")
 OUTBOX = Recipe(PAGE, "An outbox")
-KEY = "'shop-7', 'charge:v1', 'order-1/1'"
+KEY = "'shop-7', 'collect:v1', 'order-1/1'"
 BEGIN = f"""SELECT token FROM idempotency.begin_attempt({KEY}, '{{"card": "a"}}') \\gset"""
 EXPIRE = "UPDATE idempotency.idempotency_record SET lease_until = now()"
 
@@ -27,7 +27,7 @@ def shop(database):
 def record(connection, variables):
     """Runs the worker's step 3 for the first try, without BEGIN and COMMIT."""
     steps = WORKER.between("INSERT INTO payment", "complete_attempt")
-    run(connection, [step.replace("'shop-7', 'charge:v1', 'order-1'", KEY) for step in steps], variables)
+    run(connection, [step.replace("'shop-7', 'collect:v1', 'order-1'", KEY) for step in steps], variables)
 
 
 def state_of_first_try(database):
@@ -66,7 +66,7 @@ def test_webhook_arrives_before_the_packages_record(shop):
         connection.execute(WORKER.find("INSERT INTO payment"))
 
     with psycopg.connect() as connection:
-        outcome = attempt(connection, "shop-7", "charge:v1", "order-1/1", {}, charge, record=write)
+        outcome = attempt(connection, "shop-7", "collect:v1", "order-1/1", {}, charge, record=write)
     assert (outcome.response, count(shop, "receipt")) == ({"charge": "ch_1"}, 1)
 
 
@@ -108,10 +108,36 @@ def test_worker_backs_off_and_stops(database):
     assert state_of_first_try(database) == "unknown"
 
 
-def test_two_operators_decide_once(database):
+@pytest.fixture
+def verdict(database: psycopg.Connection) -> str:
+    """The page's verdict, of an operator who has read the token of a crashed request."""
     recipe = Recipe("recovery.md", "Reconcile by hand")
-    run(database, recipe.between("begin_attempt", "pg_sleep"))
-    verdict = recipe.find("reconcile_attempt")
+    variables = run(database, recipe.between("begin_attempt", "reconcile_attempt")[:-1])
+    return recipe.find("reconcile_attempt").replace(":'token'", f"'{variables.get('token')}'")
+
+
+def test_repeated_verdict_shows_the_replay(database: psycopg.Connection, verdict: str) -> None:
+    assert [database.execute(verdict).fetchone() for _ in range(2)] == [("completed", False), ("completed", True)]
+
+
+def test_verdict_about_an_earlier_run_fails(database: psycopg.Connection, verdict: str) -> None:
+    key = "'ada', 'http:v1', 'k-1'"
+    database.execute(f"SELECT idempotency.reconcile_attempt({key}, 'retry', 'another operator')")
+    database.execute(f"""SELECT idempotency.begin_attempt({key}, '{{"path": "/bookings"}}')""")
+    expire_leases(database)
+    with pytest.raises(psycopg.errors.InvalidParameterValue):
+        database.execute(verdict)
+
+
+def test_payment_recipe_has_a_separate_operation(shop: psycopg.Connection) -> None:
+    run(shop, OUTBOX.define(shop).between("run_sql_once", "begin_attempt"))
+    shop.execute("CREATE TABLE orders (id integer PRIMARY KEY, customer text, cents integer)")
+    shop.execute((ROOT / "examples/http/payments/schema.sql").read_text())
+    assert count(shop, "recovery_jobs JOIN idempotency.idempotency_operations USING (operation) WHERE repeatable") == 0
+    assert count(shop, "recovery_jobs JOIN idempotency.idempotency_keys USING (operation)") == 0
+
+
+def test_two_operators_decide_once(database, verdict):
     second = overlap(database, lambda one: one.execute(verdict), lambda two: two.execute(verdict.replace("AB", "CD")))
     assert isinstance(second.exception(), psycopg.errors.ObjectNotInPrerequisiteState)
     stored = "SELECT response FROM idempotency.find_attempt('ada', 'http:v1', 'k-1')"
@@ -167,7 +193,8 @@ def test_outbox_is_emptied_despite_faults(database):
         if row["state"] != "acquired":
             return
         if fault == "outage":
-            run(database, ["SELECT idempotency.release_attempt(:'scope', 'charge:v1', :'request_key', :'token')"], row)
+            release = "SELECT idempotency.release_attempt(:'scope', 'collect:v1', :'request_key', :'token')"
+            run(database, [release], row)
             return
         charged.append(key)
         if fault == "crash_after_call":
