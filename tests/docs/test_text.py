@@ -1,0 +1,23 @@
+"""The manual does not grow, and the text that the frameworks' pages share stays the same."""
+
+import pytest
+from harness.shell import ROOT
+
+pytestmark = pytest.mark.docs
+
+# As `cat docs/*.md | wc -w` counts them. To add text, first remove a repetition.
+MOST_WORDS = 78_000
+FRAMEWORKS = "django", "fastapi", "flask", "express", "fastify", "nestjs", "hono", "fetch", "axum"
+
+
+def test_size() -> None:
+    assert sum(len(page.read_text().split()) for page in ROOT.glob("docs/*.md")) <= MOST_WORDS
+
+
+@pytest.mark.parametrize("start", ["The migration", "> [!WARNING] > In transaction", "Validate the", "Also [send"])
+def test_frameworks_agree(start: str) -> None:
+    def paragraph(name: str) -> str:
+        paragraphs = (" ".join(each.split()) for each in (ROOT / f"docs/{name}.md").read_text().split("\n\n"))
+        return next((each for each in paragraphs if each.startswith(start)), f"{name}.md lacks the paragraph")
+
+    assert len({paragraph(name) for name in FRAMEWORKS}) == 1
