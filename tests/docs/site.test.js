@@ -160,7 +160,7 @@ test('on a phone, code wraps, and only printed output scrolls', async (t) => {
   }
   assert.deepEqual(scrolling, []);
 
-  await page.goto(`${base}earlier-versions.html`);
+  await page.goto(`${base}sql-quick-start.html`);
   const scrolls = (language) =>
     page.locator(`.highlight-${language} pre`).first().evaluate((block) => {
       block.textContent = ' column |'.repeat(20);
