@@ -23,7 +23,7 @@ from cases import OUTAGES, WORKER_STEPS, Case, undisturbed, with_faults
 from proxy import Proxy, Session, query
 
 LANES, PATIENCE = 4, 240
-WAITING, LATE_RECORD = "waiting for the database", "record has committed for an attempt that was already finished"
+WAITING, LATE_RECORD = "waiting for the database", "record ran for an attempt that was already finished"
 KEY = "'sweep', 'send:v1', %(key)s"
 TABLES = "CREATE TABLE IF NOT EXISTS payment (key text PRIMARY KEY); CREATE TABLE IF NOT EXISTS record_run (key text)"
 # The payment is written as the manual says. `record_run` shows how often `record` has committed.
@@ -63,6 +63,7 @@ class Trial:
         has_succeeded = self.result in ("completed", "refused")
         # A route cannot tell whether a statement on a closed connection has arrived, and waits in the background.
         may_have_claimed = "begin_attempt" in case.steps or (case.is_route and case.steps)
+        needs_verdict = case.aftermath == "verdict" and case.steps[-1] == "provider"
         rules = {
             "the fault is applied": self.has_fault or not case.fault,
             "the provider acts at most once": self.provider_calls <= 1,
@@ -72,6 +73,8 @@ class Trial:
             ),
             "record commits at most once": self.records <= 1,
             "record does not run again after a conflict": case.fault != "conflict at" or self.steps.count("record") < 2,
+            "a verdict during the call is recorded": self.has_verdict or not needs_verdict,
+            "a late record is not rolled back": self.records or not (needs_verdict and case.job == "records"),
             "a late record warns once": self.logged(LATE_RECORD) == (self.has_verdict and self.has_recorded),
             "the first delivery is no replay": self.remarks != ["replayed"] or self.has_verdict,
             "a returned outcome is stored": self.result == self.first_state or not has_succeeded,
@@ -107,8 +110,8 @@ class Trial:
                 self.worker.stdin.write(b"\n")
             else:
                 self.log.append(line)
-                if WAITING in line:  # The delay lets another try fail. No result depends on it.
-                    asyncio.get_running_loop().call_later(0.15, self.end_outage)
+                if WAITING in line:
+                    self.end_outage_soon()
         self.proxy.on_round_trip = None
         return line.split()[1:]
 
@@ -133,11 +136,17 @@ class Trial:
             return data
         if case.aftermath in OUTAGES:
             self.proxy.mode = case.aftermath.removesuffix(", kept")
+            if self.logged(WAITING):  # On a busy machine, a slow statement can cause that line before the fault.
+                self.end_outage_soon()
         self.proxy.cut()
         await asyncio.sleep(0)  # The event loop closes the sockets.
         if session:
             raise ConnectionResetError
         return data
+
+    def end_outage_soon(self) -> None:
+        """The delay lets another try fail. No result depends on it."""
+        asyncio.get_running_loop().call_later(0.15, self.end_outage)
 
     def end_outage(self) -> None:
         self.proxy.mode = "up"

@@ -3,21 +3,20 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from types import SimpleNamespace
 
 import pg_idempotency as package
-import psycopg
 import pytest
 import sqlalchemy
 from attempt_support import until
 from django.db import connections
-from django.db.backends.base.base import BaseDatabaseWrapper
-from outage_support import WAITING, outage, worker  # noqa: F401
+from outage_support import POOL_SIZE, WAITING, outage, worker  # noqa: F401
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from test_attempt_outage import ASYNC_SESSION, BOOKED, SESSION, assert_stored, book, endings, on, state
+from test_core import never
 
 # ruff: noqa: F811
+READ_ONLY = "-c default_transaction_read_only=on"
 
 
 def test_read_only_connections_are_replaced_within_the_size_of_the_pool(outage, logged):
@@ -44,7 +43,7 @@ def test_read_only_connections_are_replaced_within_the_size_of_the_pool(outage, 
 @pytest.mark.parametrize(
     ("options", "hook"),
     [
-        ("-c default_transaction_read_only=on", "SET TRANSACTION READ WRITE"),
+        (READ_ONLY, "SET TRANSACTION READ WRITE; SET LOCAL default_transaction_read_only = off"),
         ("-c role=shop_tenant", "SET LOCAL ROLE shop"),
     ],
 )
@@ -54,6 +53,25 @@ def test_probe_accepts_a_session_that_can_write_only_after_its_hook(worker, logg
     sqlalchemy.event.listen(worker.connection, "after_begin", lambda _, __, it: it.exec_driver_sql(hook))
     assert_stored(worker, "record", book(worker, "record", lambda: None))
     assert logged(WAITING) == []
+
+
+@on(SESSION)
+def test_probe_accepts_a_session_that_uses_a_replica_outside_its_transactions(worker):
+    session, primary = worker.connection, worker.connection.bind
+    replica = sqlalchemy.create_engine(primary.url, connect_args={"options": READ_ONLY}, poolclass=sqlalchemy.NullPool)
+    session.get_bind = lambda *_, **__: primary if session.in_transaction() else replica
+    assert_stored(worker, "record", book(worker, "record", lambda: None))
+
+
+@on("django", "sqlalchemy checked session psycopg", "async sqlalchemy checked scoped session asyncpg")
+def test_claim_does_not_keep_a_read_only_connection(worker, outage):
+    outage.begin_read_only()
+    with pytest.raises(Exception, match="read-only"):
+        worker.attempt(never, "book:v1")
+    outage.end()
+    for _ in range(POOL_SIZE):
+        worker.scope += "+"
+        assert_stored(worker, "record", book(worker, "record", lambda: None))
 
 
 @on(SESSION)
@@ -86,13 +104,15 @@ def test_asyncpg_of_a_route_waits_for_a_primary(case, outage):
 
 @on("django")
 @pytest.mark.parametrize("fault", ["begin", "begin_read_only"])
-def test_django_backend_with_another_kind_of_pool(worker, outage, monkeypatch, fault):
-    """Such as django-db-geventpool."""
-    backend = type(connections["default"])
-    monkeypatch.setattr(backend, "pool", SimpleNamespace(), raising=False)
-    monkeypatch.setattr(backend, "_close", BaseDatabaseWrapper._close)
-    monkeypatch.setattr(backend, "get_new_connection", lambda _, parameters: psycopg.connect(**parameters))
-    assert_stored(worker, "record", book(worker, "record", getattr(outage, fault)))
+def test_django_db_geventpool(worker, outage, monkeypatch, fault):
+    geventpool = pytest.importorskip("django_db_geventpool.backends.postgresql_psycopg3.base")
+    original = connections["default"]
+    monkeypatch.setattr(geventpool.DatabaseWrapper, "_connection_pools", {})
+    connections["default"] = geventpool.DatabaseWrapper(original.settings_dict | {"OPTIONS": {"MAX_CONNS": 1}})
+    try:
+        assert_stored(worker, "record", book(worker, "record", getattr(outage, fault)))
+    finally:
+        connections["default"] = original
 
 
 @contextmanager

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{Connection, PgConnection, PgPool, Row};
 use tracing::Instrument;
 
 use super::lease::{Ending, Lease, Owner};
@@ -156,10 +156,19 @@ pub async fn attempt<R: IntoCompletion>(
     let request = statements::encode_request(request)?;
     // The token stays empty until `acquired` reads the one that the database generates.
     let mut owner = Owner::new(pool.clone(), key, String::new(), /* autocommit */ false);
-    let (key, mut transaction) = (&owner.key, pool.begin().await?);
+    let mut connection = pool.acquire().await?;
+    let (key, mut transaction) = (&owner.key, connection.begin().await?);
     let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
     let begin = statements::begin_attempt(key, &request, None, wait);
-    let row = statements::first_call(&mut transaction, &key.options, begin).await?;
+    let row = match statements::first_call(&mut transaction, &key.options, begin).await {
+        Err(error) if error.is_read_only() => {
+            drop(transaction);
+            // The pool would keep a connection to a former primary.
+            connection.close_on_drop();
+            return Err(error);
+        }
+        result => result?,
+    };
     if !statements::is_acquired(&row) {
         statements::prepare_replay(&mut transaction, &key.options).await?;
         transaction.commit().await?;
@@ -170,6 +179,7 @@ pub async fn attempt<R: IntoCompletion>(
     let mut unfinished =
         Unfinished { owner: Arc::clone(&owner), ending: Some(Ending::Release("the call did not start")) };
     transaction.commit().await?;
+    drop(connection);
 
     owner.running.set_open(true);
     let current = Attempt {

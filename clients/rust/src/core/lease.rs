@@ -278,7 +278,7 @@ impl Owner {
     }
 
     pub fn warn_of_late_record(&self) {
-        let problem = "record has committed for an attempt that was already finished, so check for duplicate rows";
+        let problem = "record ran for an attempt that was already finished, so check its rows";
         tracing::warn!(target: LOG, "{problem}: {}", describe(&self.key));
     }
 

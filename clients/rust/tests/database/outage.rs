@@ -113,6 +113,15 @@ async fn wait_is_logged_while_connections_are_refused_and_a_renewal_is_in_flight
 }
 
 #[tokio::test]
+async fn claim_does_not_return_a_read_only_connection_to_the_pool() {
+    let pool = Database::new(1).await.pool;
+    sqlx::query("SET default_transaction_read_only = on").execute(&pool).await.unwrap();
+    let deliver = || attempt(&pool, key("k"), &(), async |_| provider("completed"), async |_, _| Ok(()));
+    assert!(matches!(deliver().await, Err(Error::Unavailable(_))));
+    assert_eq!(deliver().await.unwrap().response, "ch_1");
+}
+
+#[tokio::test]
 async fn wait_ends_with_the_lease() {
     let server = Server::new(&Database::new(1).await);
     let (log, _guard) = Log::capture();

@@ -142,7 +142,7 @@ export class Ownership {
   }
 
   warnOfLateRecord(): void {
-    const problem = 'record has committed for an attempt that was already finished, so check for duplicate rows';
+    const problem = 'record ran for an attempt that was already finished, so check its rows';
     warnOfKey(problem, this.key, {}, this.log);
   }
 

@@ -5,7 +5,6 @@ import math
 import os
 import threading
 import time
-from contextlib import ExitStack
 from typing import NamedTuple
 
 from .._core.lease import Lease
@@ -27,7 +26,8 @@ HOLD_SECONDS = 10.0
 _ROLL_BACK, _INVALID_TEXT = "('expected rollback of a trial: ' || state)::integer", "22P02"
 # Maps the result of giving up a run to its outcome for `on_outcome`. Any other result means "unknown".
 _WITHOUT_RESULT: dict[str | None, OutcomeName] = {"freed": "freed", "released": "failed"}
-_recording: set["Keeper"] = set()
+_recording: dict[Lease, Signal] = {}
+"""The runs whose outcome a thread is storing. Each signal is set after the last try."""
 # A pooler can accept connections during an outage. Every request's claim then seems lost, and would keep a thread.
 _waiting_releases = threading.Semaphore(64)
 
@@ -69,7 +69,7 @@ class Keeper:
         with self._lock:
             self._ending = ending
             if isinstance(self._store, BlockingStore):
-                _recording.add(self)
+                _recording[self._lease] = self._done
             if self._has_stopped:
                 self._store.spawn(self._record)
         self._ended.set()
@@ -130,7 +130,7 @@ class Keeper:
             self._lease.warn_unrecorded(self._ending.note)
         finally:
             self._report.send(outcome)
-            _recording.discard(self)
+            _recording.pop(self._lease, None)
             self._tried.set()
             self._done.set()
 
@@ -184,27 +184,28 @@ class Keeper:
             self._tried.set()  # The client does not wait for the database.
         await self._store.signal().wait(seconds)
 
-    def await_at_exit(self, deadline: float) -> None:
-        if not run(self._done.wait(max(deadline - time.monotonic(), 0))):
-            self._lease.warn("the process exited before the outcome was recorded")
-
 
 def release_unstarted(store: Store, lease: Lease) -> Signal:
     """Releases the key of a handler that will not start, in the background. The signal is set after the first try."""
-    tried = store.signal()
+    tried, done = store.signal(), store.signal()
+    if isinstance(store, BlockingStore):
+        _recording[lease] = done
 
     async def sleep(seconds: float) -> None:
         tried.set()
         await store.signal().wait(seconds)
 
     async def release() -> None:
-        with ExitStack() as cleanup:
-            cleanup.callback(tried.set)
-            wait = None
-            if _waiting_releases.acquire(blocking=False):
-                cleanup.callback(_waiting_releases.release)
-                wait = Wait(lease, "released", RETRY_SECONDS, _may_succeed_later, sleep)
+        may_wait = _waiting_releases.acquire(blocking=False)
+        try:
+            wait = Wait(lease, "released", RETRY_SECONDS, _may_succeed_later, sleep) if may_wait else None
             await lease.release_unstarted(lambda call: store.call(call, wait))
+        finally:
+            if may_wait:
+                _waiting_releases.release()
+            _recording.pop(lease, None)
+            tried.set()
+            done.set()
 
     store.spawn(release)
     return tried
@@ -221,8 +222,9 @@ def _finish_recording() -> None:
     A WSGI server waits for its requests, but a response does not wait for a slow or unavailable database.
     """
     deadline = time.monotonic() + RETRY_SECONDS
-    for keeper in _recording.copy():
-        keeper.await_at_exit(deadline)
+    for lease, done in _recording.copy().items():
+        if not run(done.wait(max(deadline - time.monotonic(), 0))):
+            lease.warn("the process exited before the outcome was recorded")
 
 
 if hasattr(os, "register_at_fork"):

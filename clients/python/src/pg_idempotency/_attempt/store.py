@@ -114,7 +114,8 @@ class Store(ABC):
         except Exception as error:
             if not _is_failure_of_database(error):
                 raise
-            raise UnavailableError("the database could not complete the request; retry with the same key") from error
+            cause = error.__cause__ if isinstance(error, _NotSentError) else error
+            raise UnavailableError("the database could not complete the request; retry with the same key") from cause
 
     @abstractmethod
     async def _execute(self, call: Call) -> Row: ...

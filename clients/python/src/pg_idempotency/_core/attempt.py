@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Any, TypeVar, cast
 
 from .._database.drivers import AsyncDriver, AsyncSqlAlchemy, Driver, SqlAlchemy, driver
-from .._database.reconnect import Reconnector
+from .._database.reconnect import Reconnector, is_read_only
 from .._database.statements import DEFAULT_SCHEMA, Call, Key, Outcome, Result, Row
 from .._support.blocking import resolved, run
 from .._support.log import best_effort
@@ -185,12 +185,17 @@ class Run:
                 row = await resolved(database.call(call))
             return cast(Row, row)
         except Exception as error:
+            if self._is_in_test or not self._reconnector.is_orm:
+                raise
             # Once the key is acquired, any error is that of COMMIT, whichever class the ORM gives it.
             may_own = is_lost(error) if autocommits else row and row[0] == "acquired"
-            if may_own and self._reconnector.is_orm and not self._is_in_test:
+            if may_own:
                 with best_effort("roll back after a failed claim"):
                     await self._end_transaction("rollback")
                 await self.release_unstarted(may_wait=can_arrive)
+            elif is_read_only(error):
+                with best_effort("replace a read-only connection"):
+                    await self._reconnector.discard(error)
             raise
 
     async def release_unstarted(self, *, may_wait: bool = True) -> None:

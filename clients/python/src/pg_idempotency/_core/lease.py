@@ -179,7 +179,7 @@ class Lease:
             logger.warning("waiting for the database to store an outcome: %s", self._fields(outcome=outcome))
 
     def warn_late_record(self) -> None:
-        problem = "record has committed for an attempt that was already finished, so check for duplicate rows"
+        problem = "record ran for an attempt that was already finished, so check its rows"
         logger.warning("%s: %s", problem, self._fields())
 
     def warn_unrecorded(self, note: str) -> None:

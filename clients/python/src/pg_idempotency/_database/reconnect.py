@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from typing import Any
 
 from .._support.blocking import resolved
-from .._support.private_names import invalidate_pool
+from .._support.private_names import free_geventpool_slot, invalidate_pool
 from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_lost, sqlstate
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 
@@ -14,8 +14,8 @@ _TOO_MANY_CONNECTIONS = "53300"
 # Without the comment, Pgpool-II could send these to a standby, although it sends the writes to the primary.
 _PROBE = "/*NO LOAD BALANCE*/ SHOW transaction_read_only"
 _SERVER_MODE = (
-    "/*NO LOAD BALANCE*/ SELECT pg_catalog.current_setting('in_hot_standby'), "
-    "pg_catalog.current_setting('default_transaction_read_only')"
+    "/*NO LOAD BALANCE*/ SELECT pg_catalog.current_setting('in_hot_standby'), reset_val "
+    "FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only'"
 )
 
 
@@ -90,6 +90,8 @@ class Reconnector:
         connection = self._database.connection
         if is_read_only(failure):
             await self._replace_read_only_connections()
+        if isinstance(self._database, Django) and (raw := connection.connection) and raw.closed:
+            free_geventpool_slot(getattr(connection, "pool", None), raw)
         await resolved(connection.close() if isinstance(self._database, Django) else connection.rollback())
 
     async def reconnect(self, failure: Exception) -> None:
@@ -133,6 +135,7 @@ def _probe_sqlalchemy(target: Any) -> Any:
             if (row := connection.exec_driver_sql(_PROBE).one())[0] != "on":
                 return row
             server = connection.exec_driver_sql(_SERVER_MODE).one()
-    with target.begin():  # A hook of the session may make its transactions writable.
-        # The pool may now provide a connection to another server, which would prove nothing about the first one.
-        return database.execute(_PROBE) if database.execute(_SERVER_MODE) == server else row
+    with target.begin():  # The session's hooks or its get_bind() may make its transactions writable.
+        # The same pool may now provide a connection to another server, which would prove nothing about the first one.
+        is_other_server = database.bind() is bind and database.execute(_SERVER_MODE) != server
+        return row if is_other_server else database.execute(_PROBE)

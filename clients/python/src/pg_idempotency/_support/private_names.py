@@ -109,6 +109,12 @@ def invalidate_pool(pool: object) -> None:
     _get(pool, "_invalidate", "sqlalchemy.pool.Pool")(None)
 
 
+def free_geventpool_slot(pool: object, closed_connection: object) -> None:
+    """django-db-geventpool counts a closed connection for as long as a traceback refers to it, and can block."""
+    if type(pool).__module__.startswith("django_db_geventpool"):
+        _get(pool, "_conns", "django_db_geventpool.DatabaseConnectionPool").discard(closed_connection)
+
+
 def has_before_commit_listener(session: object) -> bool:
     return bool(_get(session, "dispatch", "sqlalchemy.orm.Session").before_commit)
 
