@@ -86,7 +86,7 @@ class TestSource:
 
     def test_unused_entries(self):
         """rustc cannot report an unused error or limit, because some are used only in SQL."""
-        paths = files(r"^src/(?!limits\.rs|error/list\.rs)|^sql/(?!idempotency--|hosted/idempotency|limits).*\.sql$")
+        paths = files(r"^src/(?!limits|error/list)|^sql/(?!idempotency--|hosted/idempotency|src/limits).*\.sql$")
         code = "".join((ROOT / path).read_text() for path in paths)
         errors = [name for condition in read_conditions() for name in condition.get("errors", {})]
         uses = {name: f"'{name}'|::({name}|{name.title().replace('_', '')})\\b" for name in errors}
