@@ -7,7 +7,7 @@ use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::heap::{Direct, HeapAccess};
+use crate::store::heap::{row_version, Direct, HeapAccess};
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
@@ -28,19 +28,24 @@ impl HeapAccess<'_> {
         };
         let seen = self.fetch_account(&open, account_id);
         self.account.set(Some(open.handle));
-        self.seen.set(seen);
-        Direct::Done(seen)
+        self.seen.set(match seen {
+            Direct::Done(seen) => seen,
+            Direct::Declined => None,
+        });
+        seen
     }
 
-    fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Option<SeenAccount> {
+    fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Direct<Option<SeenAccount>> {
         let found = open.fetch(&[Value::Bigint(account_id)], |slot| {
             // SAFETY: the slot holds a row of this table.
             unsafe { self.seen_in(open, slot, account_id) }
         });
-        found.row()
+        found
+            .row()
+            .map_or(Direct::Done(None), |seen| seen.map(Some))
     }
 
-    /// Reads the TID and the balance of a fetched account row.
+    /// Reads the TID and the balance of a fetched account row. Declines if the balance is not a `bigint`, such as NULL.
     ///
     /// # Safety
     /// The slot holds a row of `account`.
@@ -49,17 +54,16 @@ impl HeapAccess<'_> {
         open: &OpenTable<'_>,
         slot: *mut TupleTableSlot,
         account_id: i64,
-    ) -> SeenAccount {
+    ) -> Direct<SeenAccount> {
         // SAFETY: the caller guarantees that the slot holds a row of `account`.
         unsafe {
-            let balance = match open.read(self.memory, slot)[..] {
-                [Value::Bigint(balance)] => balance,
-                _ => 0,
-            };
-            SeenAccount {
-                account_id,
-                tid: (*slot).tts_tid,
-                balance,
+            match open.read(self.memory, slot)[..] {
+                [Value::Bigint(balance)] => Direct::Done(SeenAccount {
+                    account_id,
+                    tid: (*slot).tts_tid,
+                    balance,
+                }),
+                _ => Direct::Declined,
             }
         }
     }
@@ -74,10 +78,8 @@ impl HeapAccess<'_> {
 
     /// The account's balance, or `None` if the account does not exist.
     pub fn balance(&self, account_id: i64) -> Direct<Option<i64>> {
-        match self.read_account(account_id) {
-            Direct::Done(seen) => Direct::Done(seen.map(|seen| seen.balance)),
-            Direct::Declined => Direct::Declined,
-        }
+        self.read_account(account_id)
+            .map(|seen| seen.map(|seen| seen.balance))
     }
 
     /// Locks a record table for writing, and keeps it open for the insert that follows.
@@ -97,10 +99,10 @@ impl HeapAccess<'_> {
             TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
-                let seen = handle.and_then(|handle| {
+                let seen = handle.map_or(Direct::Done(None), |handle| {
                     self.fetch_account(&OpenTable { handle, columns }, account_id)
                 });
-                Direct::Done(seen.map(|seen| seen.balance))
+                seen.map(|seen| seen.map(|seen| seen.balance))
             }
             _ => Direct::Declined,
         })
@@ -122,13 +124,17 @@ impl HeapAccess<'_> {
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
             return Ok(Direct::Declined);
         };
-        let seen = self
-            .seen
-            .take()
-            .or_else(|| self.fetch_account(&open, account_id));
-        let Some(mut seen) = seen else {
-            self.account.set(Some(open.handle));
-            return Ok(Direct::Done(None));
+        let seen = match self.seen.take() {
+            Some(seen) => Direct::Done(Some(seen)),
+            None => self.fetch_account(&open, account_id),
+        };
+        let mut seen = match seen {
+            Direct::Done(Some(seen)) => seen,
+            Direct::Done(None) => {
+                self.account.set(Some(open.handle));
+                return Ok(Direct::Done(None));
+            }
+            Direct::Declined => return Ok(Direct::Declined),
         };
         let (key, balance) = (open.columns.key[0], open.columns.read[0].0);
         let result = loop {
@@ -146,15 +152,16 @@ impl HeapAccess<'_> {
             match update {
                 UpdateResult::Done => break Some(after),
                 UpdateResult::ConcurrentlyUpdated(lock) => {
-                    let latest = write::lock_latest(&open, &seen.tid, lock, |slot| {
-                        // SAFETY: the slot holds a row of this table.
-                        unsafe {
+                    // SAFETY: the update of `seen.tid` has just returned `lock`, and the slot holds an account.
+                    let latest = unsafe {
+                        row_version::lock_latest(&open, &seen.tid, lock, |slot| {
                             open.is_account(slot, account_id)
                                 .then(|| self.seen_in(&open, slot, account_id))
-                        }
-                    });
+                        })
+                    };
                     match latest.flatten() {
-                        Some(latest) => seen = latest,
+                        Some(Direct::Done(latest)) => seen = latest,
+                        Some(Direct::Declined) => return Ok(Direct::Declined),
                         None => break None,
                     }
                 }

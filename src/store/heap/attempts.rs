@@ -7,7 +7,7 @@ use crate::record::{self, RecordResult};
 use crate::store::heap::eligibility::{pairs, TableState};
 use crate::store::heap::relation::{self, IndexLookup, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::heap::{Direct, HeapAccess};
+use crate::store::heap::{row_version, Direct, HeapAccess};
 use crate::store::installation::TableRef;
 use crate::store::NewRecord;
 use crate::value::{Row, Value};
@@ -57,10 +57,13 @@ impl<'a> HeapAccess<'a> {
         let created_at = transaction::clock();
         let mut row = open.columns.of_new(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
-        let inserted = if new.deadline.is_finite() {
-            write::insert_nowait(&open, &row)
-        } else {
-            write::insert(&open, &row, is_free)
+        // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
+        let inserted = unsafe {
+            if new.deadline.is_finite() {
+                write::insert_nowait(&open, &row)
+            } else {
+                write::insert(&open, &row, is_free)
+            }
         };
         Direct::Done(inserted.won.then_some(created_at))
     }
@@ -93,7 +96,9 @@ impl<'a> HeapAccess<'a> {
             durability::xmin(slot) == xmin
                 && write::update(&open, &mut (*slot).tts_tid, slot, &row) == UpdateResult::Done
         };
-        Direct::Done(write::fetch_version(&open, &tid, update).unwrap_or(false))
+        // SAFETY: `find_attempt` read `tid` from this table and kept its lock. A rewrite was ruled out above.
+        let updated = unsafe { row_version::fetch_version(&open, &tid, update) };
+        Direct::Done(updated.unwrap_or(false))
     }
 
     /// Whether a key has a history entry.
@@ -113,7 +118,8 @@ impl<'a> HeapAccess<'a> {
         let entry_id = Value::Uuid(self.memory.uuid(random::uuid()));
         let key = [identity.key().values(), &[entry_id]].concat();
         let row = pairs(&open.columns.key, &key).chain(pairs(&open.columns.result, values));
-        write::insert_unique(&open, &row.collect::<Vec<_>>());
+        // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
+        unsafe { write::insert_unique(&open, &row.collect::<Vec<_>>()) };
         Ok(Direct::Done(()))
     }
 

@@ -68,7 +68,8 @@ impl<'a> HeapAccess<'a> {
             return Direct::Declined;
         };
         let insert = |message: &NewMessage<'a>| {
-            write::insert_nowait(&open, &row_of(&open, subscriber, message)).won
+            // SAFETY: the table is locked for writing, and `row_of` builds the row for it.
+            unsafe { write::insert_nowait(&open, &row_of(&open, subscriber, message)).won }
         };
         let inserted = allocator::collect(messages.take_while(insert));
         self.release(RecordTable::Accepted, open);
@@ -83,10 +84,13 @@ impl<'a> HeapAccess<'a> {
         let mut results = allocator::with_capacity(new.messages.len());
         for message in new.messages {
             let row = row_of(&open, new.subscriber, message);
-            let inserted = if new.deadline.is_finite() {
-                write::insert_nowait(&open, &row)
-            } else {
-                write::insert(&open, &row, self.was_free(message.message_id))
+            // SAFETY: the table is locked for writing, and `row_of` built the row for it.
+            let inserted = unsafe {
+                if new.deadline.is_finite() {
+                    write::insert_nowait(&open, &row)
+                } else {
+                    write::insert(&open, &row, self.was_free(message.message_id))
+                }
             };
             results.push(inserted.won);
             // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches

@@ -10,6 +10,11 @@ use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointerData, TupleTableSlo
 const MAX_INDEX_COLUMNS: usize = 4;
 
 /// Column values by attribute number.
+///
+/// They *fit* a table if each number is that of one of its columns, each value is NULL or has that column's type, and
+/// no NOT NULL column ends up NULL. Nothing checks this: a wrong number writes outside the slot, and a value of the
+/// wrong type can be read as a pointer. Values in the order of the table's layout fit if they are paired with
+/// [`OpenTable::columns`], which was compared with the catalog when the table was locked.
 pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
 /// The outcome of an insert.
@@ -23,18 +28,27 @@ pub struct Inserted {
 
 /// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `is_free` if the
 /// key had no index entry at the last lookup, to skip the conflict check before the first try.
-pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool) -> Inserted {
+///
+/// # Safety
+/// The table is locked for writing, and `columns` [fit](ColumnValues) it.
+pub unsafe fn insert(
+    open: &OpenTable<'_>,
+    columns: ColumnValues<'_, '_>,
+    is_free: bool,
+) -> Inserted {
     let mut waited = false;
     let mut is_free = is_free;
     loop {
         pg_sys::check_for_interrupts!();
         if !is_free {
             waited = true;
-            if !contention::is_key_free(open, columns) {
+            // SAFETY: the caller guarantees the lock, and that the columns fit.
+            if !unsafe { contention::is_key_free(open, columns) } {
                 return Inserted { won: false, waited };
             }
         }
-        if speculate(open, columns) {
+        // SAFETY: the caller guarantees the lock, and that the columns fit.
+        if unsafe { speculate(open, columns) } {
             return Inserted { won: true, waited };
         }
         is_free = false;
@@ -42,10 +56,14 @@ pub fn insert(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>, is_free: bool
 }
 
 /// Like [`insert`], but never waits: a concurrent insert of the key counts as a conflict.
-pub fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
+///
+/// # Safety
+/// As for [`insert`].
+pub unsafe fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
     pg_sys::check_for_interrupts!();
     Inserted {
-        won: speculate(open, columns),
+        // SAFETY: the caller guarantees the lock, and that the columns fit.
+        won: unsafe { speculate(open, columns) },
         waited: false,
     }
 }
@@ -54,7 +72,10 @@ pub fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Ins
 ///
 /// As in INSERT ... ON CONFLICT DO NOTHING: insert the row under a token that other transactions can wait for, add it
 /// to the primary key index, and then confirm or abort the insertion.
-fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
+///
+/// # Safety
+/// As for [`insert`].
+unsafe fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
     // SAFETY: the table is locked for writing, the index is locked before its entry is inserted, and the slot has the
@@ -96,7 +117,10 @@ fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
 }
 
 /// Inserts a row as a plain INSERT does: a duplicate key raises an error.
-pub fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
+///
+/// # Safety
+/// As for [`insert`].
+pub unsafe fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
     let (table, index) = (open.table(), open.index());
     // SAFETY: the table is locked for writing, and the slot has its descriptor. The guarded closures own nothing
     // that needs dropping.
@@ -119,7 +143,7 @@ pub fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) {
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The table is open, `from` is null or holds one of its rows, and the column
-/// values outlive the slot.
+/// values [fit](ColumnValues) it and outlive the slot.
 unsafe fn row(
     table: pg_sys::Relation,
     from: *mut TupleTableSlot,
@@ -229,7 +253,7 @@ pub enum UpdateResult {
 ///
 /// # Safety
 /// `tid` was read from this table in this transaction. `from` is null or holds a row of this table. The table is locked
-/// for writing.
+/// for writing, and `columns` [fit](ColumnValues) it.
 pub unsafe fn update(
     open: &OpenTable<'_>,
     tid: &mut ItemPointerData,
@@ -272,78 +296,15 @@ pub unsafe fn update(
     }
 }
 
-/// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
-/// deleted.
-pub fn lock_latest<T>(
-    open: &OpenTable<'_>,
-    tid: &ItemPointerData,
-    mode: pg_sys::LockTupleMode::Type,
-    read: impl FnOnce(*mut TupleTableSlot) -> T,
-) -> Option<T> {
-    let table = open.table();
-    let mut at = *tid;
-    // SAFETY: `tid` was read from this table, and the slot has the type that the access method requires. The guarded
-    // closure owns nothing that needs dropping.
-    unsafe {
-        let lock = (*(*table).rd_tableam).tuple_lock?;
-        let (slot, result) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-            let mut failure = pg_sys::TM_FailureData::default();
-            let command = unguarded::GetCurrentCommandId(false);
-            unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
-            let result = lock(
-                table,
-                &mut at,
-                unguarded::GetActiveSnapshot(),
-                slot,
-                command,
-                mode,
-                pg_sys::LockWaitPolicy::LockWaitBlock,
-                pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION as u8,
-                &mut failure,
-            );
-            unguarded::PopActiveSnapshot();
-            (slot, result)
-        });
-        let value = (result == pg_sys::TM_Result::TM_Ok).then(|| read(slot));
-        pg_sys::ExecDropSingleTupleTableSlot(slot);
-        value
-    }
-}
-
-/// Passes the row version at `tid` to `read`. Returns `None` if this transaction or a committed one has updated or
-/// deleted it. The table must have been locked, and not rewritten, since `tid` was obtained.
-pub fn fetch_version<T>(
-    open: &OpenTable<'_>,
-    tid: &ItemPointerData,
-    read: impl FnOnce(*mut TupleTableSlot) -> T,
-) -> Option<T> {
-    let table = open.table();
-    let mut at = *tid;
-    // SAFETY: the table lock prevents truncation, so the block exists; the access method checks the offset. The
-    // guarded closure owns nothing that needs dropping.
-    unsafe {
-        let fetch = (*(*table).rd_tableam).tuple_fetch_row_version?;
-        let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-            // Use SnapshotSelf, which hides a row version that this transaction has already updated. Updating that
-            // version again would raise an error.
-            let own = &raw mut pg_sys::SnapshotSelfData;
-            let found = fetch(table, &mut at, own, slot);
-            (slot, found)
-        });
-        let value = found.then(|| read(slot));
-        pg_sys::ExecDropSingleTupleTableSlot(slot);
-        value
-    }
-}
-
 /// Waits for the transaction that holds a key, using the executor's conflict check.
 mod contention {
     use super::*;
 
     /// Whether no other row has this key. Waits for any transaction that is inserting such a row.
-    pub fn is_key_free(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
+    ///
+    /// # Safety
+    /// As for [`insert`].
+    pub unsafe fn is_key_free(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
         let table = open.table();
         // SAFETY: the allocations belong to the executor state, which is freed below or by the abort of the
         // (sub)transaction. Zeroing the `ResultRelInfo` and setting its node tag is equivalent to `makeNode`. The table

@@ -1,0 +1,78 @@
+//! Fetches and locks row versions by TID.
+
+use crate::pg::unguarded;
+use crate::store::heap::relation::OpenTable;
+use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
+
+/// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
+/// deleted.
+///
+/// # Safety
+/// An update of `tid` in this table has just returned `ConcurrentlyUpdated(mode)`. The access method does not check
+/// that `tid` points to a row.
+pub unsafe fn lock_latest<T>(
+    open: &OpenTable<'_>,
+    tid: &ItemPointerData,
+    mode: pg_sys::LockTupleMode::Type,
+    read: impl FnOnce(*mut TupleTableSlot) -> T,
+) -> Option<T> {
+    let table = open.table();
+    let mut at = *tid;
+    // SAFETY: the caller guarantees a row at `tid`, and the slot has the type that the access method requires. The
+    // guarded closure owns nothing that needs dropping.
+    unsafe {
+        let lock = (*(*table).rd_tableam).tuple_lock?;
+        let (slot, result) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
+            let mut failure = pg_sys::TM_FailureData::default();
+            let command = unguarded::GetCurrentCommandId(false);
+            unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
+            let result = lock(
+                table,
+                &mut at,
+                unguarded::GetActiveSnapshot(),
+                slot,
+                command,
+                mode,
+                pg_sys::LockWaitPolicy::LockWaitBlock,
+                pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION as u8,
+                &mut failure,
+            );
+            unguarded::PopActiveSnapshot();
+            (slot, result)
+        });
+        let value = (result == pg_sys::TM_Result::TM_Ok).then(|| read(slot));
+        pg_sys::ExecDropSingleTupleTableSlot(slot);
+        value
+    }
+}
+
+/// Passes the row version at `tid` to `read`. Returns `None` if this transaction or a committed one has updated or
+/// deleted it.
+///
+/// # Safety
+/// `tid` was read from this table, which has stayed locked and has not been rewritten since.
+pub unsafe fn fetch_version<T>(
+    open: &OpenTable<'_>,
+    tid: &ItemPointerData,
+    read: impl FnOnce(*mut TupleTableSlot) -> T,
+) -> Option<T> {
+    let table = open.table();
+    let mut at = *tid;
+    // SAFETY: the table lock prevents truncation, so the block exists; the access method checks the offset. The
+    // guarded closure owns nothing that needs dropping.
+    unsafe {
+        let fetch = (*(*table).rd_tableam).tuple_fetch_row_version?;
+        let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
+            // Use SnapshotSelf, which hides a row version that this transaction has already updated. Updating that
+            // version again would raise an error.
+            let own = &raw mut pg_sys::SnapshotSelfData;
+            let found = fetch(table, &mut at, own, slot);
+            (slot, found)
+        });
+        let value = found.then(|| read(slot));
+        pg_sys::ExecDropSingleTupleTableSlot(slot);
+        value
+    }
+}
