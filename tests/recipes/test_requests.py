@@ -7,6 +7,7 @@ from manual import ROOT, Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
 COMMAND = Recipe("requests.md", "A command with an expected version")
+ACCOUNTS = Recipe(ROOT / "examples/account-import/README.md", "Existing account tables")
 MOVE = Recipe(
     "moving-in.md",
     "The old version",
@@ -107,7 +108,7 @@ def test_retry_reaches_each_version_of_a_migration(database, order, end):
 
 
 def test_copy_of_accounts_includes_a_concurrent_debit(database):
-    recipe = Recipe(ROOT / "examples/account-import/README.md", "Existing account tables").define(database)
+    recipe = ACCOUNTS.define(database)
     database.execute(recipe.find("INSERT INTO public.account"))
     debit, copy = recipe.find("INSERT INTO public.request_result"), recipe.between("BEGIN", "COMMIT")
     overlap(database, lambda one: one.execute(debit), lambda other: run(other, copy)).result()
@@ -115,3 +116,16 @@ def test_copy_of_accounts_includes_a_concurrent_debit(database):
     assert value(database, "SELECT balance FROM idempotency.account") == 950
     with pytest.raises(psycopg.errors.UndefinedTable):
         database.execute(debit)
+
+
+@pytest.mark.parametrize("column_type", ["numeric(12, 2)", "float8", "float4"])
+def test_copy_of_accounts_never_rounds(database: psycopg.Connection, column_type: str) -> None:
+    copy = ACCOUNTS.define(database).between("BEGIN", "COMMIT")
+    database.execute(f"ALTER TABLE public.account ALTER balance TYPE {column_type}")
+    database.execute("INSERT INTO public.account VALUES (1, 19.99)")
+    with pytest.raises(psycopg.errors.InvalidTextRepresentation):
+        run(database, copy)
+    database.execute("ROLLBACK")
+    database.execute("UPDATE public.account SET balance = 1234567")
+    run(database, copy)
+    assert value(database, "SELECT balance FROM idempotency.account") == 1234567
