@@ -137,7 +137,7 @@ def test_unknown_mailbox_is_refused(job: Job, mailbox: Mailbox, response: str) -
     assert (job(), mailbox.accepted) == ("refused", [])
 
 
-@pytest.mark.parametrize("to", ["", "ada@example.com, bob@example.com"])
+@pytest.mark.parametrize("to", ["", "ada@example.com, bob@example.com", "ada@example.com; bob@example.com"])
 def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) in ("ValueError", "Error")
     assert not mailbox.accepted
