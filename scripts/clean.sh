@@ -8,3 +8,4 @@ for library in common server; do
 done
 scripts/shell.sh --end
 rm -rf "$(servers_dir)" "$TARGET" tests/stress/target tests/bench/target
+for difference in tests/upgrade/*/*.sql.diff; do rm -f "${difference%.diff}"; done

@@ -81,7 +81,7 @@ record http_records.jsonl http_records
 record dump.sql dump
 record replay.out replay
 record SHA256SUMS checksums_of_release
-sed -i "\|/idempotency--$PREVIOUS.sql\"|{p;s/$PREVIOUS/$RELEASE/g}" src/server_tests.rs
+python3 -B scripts/frozen.py store
 
 old=${RELEASE//./\\.}
 sed -i "0,/^version = \"$old\"/s//version = \"$NEXT\"/" Cargo.toml clients/python/pyproject.toml clients/rust/Cargo.toml

@@ -86,36 +86,19 @@ mod tests {
         assert_eq!(consume(), Ok(None));
     }
 
-    /// The install scripts of earlier releases. The library must provide their C symbols for databases that are not yet
-    /// updated.
-    const RELEASED: &[&str] = &[
-        include_str!("../tests/upgrade/0.1.0/idempotency--0.1.0.sql"),
-        include_str!("../tests/upgrade/0.2.0/idempotency--0.2.0.sql"),
-        include_str!("../tests/upgrade/0.3.0/idempotency--0.3.0.sql"),
-        include_str!("../tests/upgrade/0.4.0/idempotency--0.4.0.sql"),
-        include_str!("../tests/upgrade/0.5.0/idempotency--0.5.0.sql"),
-        include_str!("../tests/upgrade/0.6.0/idempotency--0.6.0.sql"),
-        include_str!("../tests/upgrade/0.7.0/idempotency--0.7.0.sql"),
-        include_str!("../tests/upgrade/0.8.0/idempotency--0.8.0.sql"),
-        include_str!("../tests/upgrade/0.9.0/idempotency--0.9.0.sql"),
-        include_str!("../tests/upgrade/0.10.0/idempotency--0.10.0.sql"),
-        include_str!("../tests/upgrade/0.11.0/idempotency--0.11.0.sql"),
-        include_str!("../tests/upgrade/0.12.0/idempotency--0.12.0.sql"),
-    ];
+    /// The C functions of earlier releases, one declaration per line. The library must provide their symbols for
+    /// databases that are not yet updated.
+    const RELEASED: &str = include_str!("../tests/upgrade/c_functions.sql");
 
-    /// Creates the C functions of an earlier release's install script in a new schema, alongside the current extension.
-    fn declare(script: &str, schema: &str) {
+    /// Creates a C function of an earlier release in a new schema, alongside the current extension.
+    fn declare(declaration: &str, schema: &str) {
         let run = |sql: &str| Spi::run(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
         run(&format!("CREATE SCHEMA {schema}"));
         let here = query_text("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'idempotency'");
-        for statement in script.split("CREATE FUNCTION @extschema@.").skip(1) {
-            let declaration = statement.split(';').next().unwrap_or_default();
-            if declaration.contains("'MODULE_PATHNAME'") {
-                run(&format!("CREATE FUNCTION {schema}.{declaration}")
-                    .replace("@extschema@", here.as_deref().unwrap_or_default())
-                    .replace("MODULE_PATHNAME", "$libdir/idempotency"));
-            }
-        }
+        run(&declaration
+            .replacen("@extschema@", schema, 1)
+            .replace("@extschema@", here.as_deref().unwrap_or_default())
+            .replace("MODULE_PATHNAME", "$libdir/idempotency"));
     }
 
     /// The signatures of all C functions that the library exports.
@@ -146,8 +129,9 @@ mod tests {
 
     #[pg_test]
     fn c_symbols_match_the_sql_declarations() {
-        for (number, script) in RELEASED.iter().enumerate() {
-            declare(script, &format!("released_{number}"));
+        let declarations = RELEASED.lines().filter(|line| !line.starts_with("--"));
+        for (number, declaration) in declarations.enumerate() {
+            declare(declaration, &format!("released_{number}"));
         }
         let mut functions: Vec<String> = SIGNATURES
             .iter()

@@ -4,6 +4,7 @@ import itertools
 import os
 import re
 import subprocess
+import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
@@ -39,6 +40,9 @@ def pytest_configure(config: pytest.Config) -> None:
     except re.error as error:
         raise pytest.UsageError(f"--only is not a valid regular expression: {error}") from None
     versions(config)
+    # The frozen scripts must exist before the workers collect the tests of each release.
+    if not hasattr(config, "workerinput") and subprocess.call([sys.executable, ROOT / "scripts/frozen.py", "rebuild"]):
+        raise pytest.UsageError("could not rebuild the frozen releases in tests/upgrade")
 
 
 @pytest.hookimpl(optionalhook=True)
