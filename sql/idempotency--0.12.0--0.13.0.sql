@@ -122,6 +122,130 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.12.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    style CONSTANT text := current_setting('DateStyle');
+    result timestamptz;
+    field_order text;
+    is_ambiguous bool;
+BEGIN
+    result := value::timestamptz;
+    -- A date that starts with a four-digit year is the same in every style.
+    IF value COLLATE "C" ~ '^"?[0-9]{4}' OR current_setting('idempotency_import.has_warned', true) = 'on' THEN
+        RETURN result;
+    END IF;
+    FOREACH field_order IN ARRAY ARRAY['DMY', 'MDY', 'YMD'] LOOP
+        BEGIN
+            PERFORM set_config('DateStyle', field_order, true);
+            is_ambiguous := value::timestamptz <> result;
+            PERFORM set_config('DateStyle', style, true);
+        EXCEPTION WHEN data_exception THEN
+            is_ambiguous := false;
+        END;
+        IF is_ambiguous THEN
+            PERFORM set_config('idempotency_import.has_warned', 'on', true);
+            RAISE WARNING 'the dates of this import depend on DateStyle'
+                USING DETAIL = format('%s is read as %s. If that is wrong, records can be purged early.',
+                                      to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
+                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YYYY HH24:MI:SS'').'
+                             ' Importing again does not correct the records that are already imported.';
+            EXIT;
+        END IF;
+    END LOOP;
+    RETURN result;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
+    'Internal: converts text to timestamptz, or returns NULL if it is not valid. Warns about an ambiguous date';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_source(
+    query text,
+    query_path text,
+    names text[],
+    types text[]
+) RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    source CONSTANT text := format(E'(%s\n) AS q (%s)', query, array_to_string(names, ', '));
+    statement text;
+    source_types regtype[];
+    collations oid[];
+    given text;
+    expression text;
+    columns text[];
+    checks text := 'WHEN false THEN NULL';
+BEGIN
+    PERFORM set_config('idempotency_import.has_warned', '', true);
+    -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
+    -- domain to its base type.
+    SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
+                  string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
+                  string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))',
+                                    n), ', '), source)
+      INTO statement FROM unnest(names) AS n;
+    PERFORM set_config('search_path', query_path, true);
+    EXECUTE statement INTO source_types, collations;
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+
+    FOR i IN 1 .. cardinality(names) LOOP
+        expression := format('q.%s::pg_catalog.%s', names[i], types[i]);
+        -- The text columns are those that identify a record.
+        IF types[i] = 'text' THEN
+            expression := expression || ' COLLATE pg_catalog."C"';
+            IF source_types[i] <> ALL ('{text,varchar,name,int2,int4,int8}'::regtype[])
+               AND NOT EXISTS (SELECT FROM pg_enum AS e WHERE e.enumtypid = source_types[i]) THEN
+                RAISE WARNING '% is imported from type %, which does not compare like text', names[i], source_types[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Convert the value to text in the same way in this query and in your calls, as in '
+                                 'key::uuid::text or lower(key).';
+            ELSIF EXISTS (SELECT FROM pg_collation AS c WHERE c.oid = collations[i] AND NOT c.collisdeterministic) THEN
+                RAISE WARNING '% is imported from a column with a nondeterministic collation', names[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Normalize the value in the same way in this query and in your calls, as in '
+                                 'lower(key) COLLATE "C".';
+            END IF;
+        -- A conversion that can fail goes through text, so that an invalid value is reported instead of raising an
+        -- error. Other casts, such as from hstore to jsonb, are applied directly.
+        ELSIF source_types[i] <> types[i]::regtype
+              AND (source_types[i] = ANY ('{json,int8,numeric,float4,float8}'::regtype[])
+                   OR source_types[i] = 'jsonb'::regtype AND types[i] = 'int4'
+                   OR NOT EXISTS (SELECT FROM pg_cast AS c
+                                   WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
+            -- As a status, 201.0 is valid, but 201.5 must not be rounded.
+            given := format(
+                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8,jsonb}'::regtype[])
+                     THEN 'pg_catalog.trim_scale(q.%s::pg_catalog.numeric)' ELSE 'q.%s' END, names[i]);
+            expression := format('%s.idempotency_import_%s(%s::pg_catalog.text)', schema, types[i], given);
+            checks := checks || format(' WHEN %s IS NOT NULL AND %s IS NULL THEN %L', given, expression,
+                                       format('%s cannot be converted to %s', names[i], types[i]::regtype));
+        END IF;
+        IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
+           -- Test each month, because a time zone may differ from UTC only in summer.
+           AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
+                        WHERE date_part('timezone', t) <> 0) THEN
+            RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]
+                USING DETAIL = format('The values are read as times in the session''s zone, %s. If they are in '
+                                      'another zone, records can be purged early.', current_setting('TimeZone')),
+                      HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
+        END IF;
+        columns := columns || format('%s AS %s', expression, names[i]);
+    END LOOP;
+    RETURN format('SELECT %s, CASE %s END AS invalid FROM %s', array_to_string(columns, ', '), checks, source);
+END
+$function$;
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

@@ -27,18 +27,48 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
     'Internal: converts text to int4, or returns NULL if it is not valid';
 
+-- The dates are checked as they are converted, so that the import's query need not run again. The local setting
+-- idempotency_import.has_warned limits an import to one warning.
 CREATE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $function$
+DECLARE
+    style CONSTANT text := current_setting('DateStyle');
+    result timestamptz;
+    field_order text;
+    is_ambiguous bool;
 BEGIN
-    RETURN value::timestamptz;
+    result := value::timestamptz;
+    -- A date that starts with a four-digit year is the same in every style.
+    IF value COLLATE "C" ~ '^"?[0-9]{4}' OR current_setting('idempotency_import.has_warned', true) = 'on' THEN
+        RETURN result;
+    END IF;
+    FOREACH field_order IN ARRAY ARRAY['DMY', 'MDY', 'YMD'] LOOP
+        BEGIN
+            PERFORM set_config('DateStyle', field_order, true);
+            is_ambiguous := value::timestamptz <> result;
+            PERFORM set_config('DateStyle', style, true);
+        EXCEPTION WHEN data_exception THEN
+            is_ambiguous := false;
+        END;
+        IF is_ambiguous THEN
+            PERFORM set_config('idempotency_import.has_warned', 'on', true);
+            RAISE WARNING 'the dates of this import depend on DateStyle'
+                USING DETAIL = format('%s is read as %s. If that is wrong, records can be purged early.',
+                                      to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
+                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YYYY HH24:MI:SS'').'
+                             ' Importing again does not correct the records that are already imported.';
+            EXIT;
+        END IF;
+    END LOOP;
+    RETURN result;
 EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
     RETURN NULL;
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
-    'Internal: converts text to timestamptz, or returns NULL if it is not valid';
+    'Internal: converts text to timestamptz, or returns NULL if it is not valid. Warns about an ambiguous date';
 
 CREATE FUNCTION @extschema@.idempotency_import_source(
     query text,
@@ -56,10 +86,12 @@ DECLARE
     statement text;
     source_types regtype[];
     collations oid[];
+    given text;
     expression text;
     columns text[];
     checks text := 'WHEN false THEN NULL';
 BEGIN
+    PERFORM set_config('idempotency_import.has_warned', '', true);
     -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
     -- domain to its base type.
     SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
@@ -94,13 +126,15 @@ BEGIN
         -- error. Other casts, such as from hstore to jsonb, are applied directly.
         ELSIF source_types[i] <> types[i]::regtype
               AND (source_types[i] = ANY ('{json,int8,numeric,float4,float8}'::regtype[])
+                   OR source_types[i] = 'jsonb'::regtype AND types[i] = 'int4'
                    OR NOT EXISTS (SELECT FROM pg_cast AS c
                                    WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
-            expression := format(
-                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8}'::regtype[])
-                     THEN '%s.idempotency_import_%s(pg_catalog.round(q.%s)::pg_catalog.text)'
-                     ELSE '%s.idempotency_import_%s(q.%s::pg_catalog.text)' END, schema, types[i], names[i]);
-            checks := checks || format(' WHEN q.%s IS NOT NULL AND %s IS NULL THEN %L', names[i], expression,
+            -- As a status, 201.0 is valid, but 201.5 must not be rounded.
+            given := format(
+                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8,jsonb}'::regtype[])
+                     THEN 'pg_catalog.trim_scale(q.%s::pg_catalog.numeric)' ELSE 'q.%s' END, names[i]);
+            expression := format('%s.idempotency_import_%s(%s::pg_catalog.text)', schema, types[i], given);
+            checks := checks || format(' WHEN %s IS NOT NULL AND %s IS NULL THEN %L', given, expression,
                                        format('%s cannot be converted to %s', names[i], types[i]::regtype));
         END IF;
         IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)

@@ -54,8 +54,11 @@ SELECT import_requests('typed:v3', $$SELECT 7, key::text, NULL, '1', 200, at FRO
 SELECT import_messages('typed', 'SELECT key, at FROM typed');
 SELECT replayed FROM run_sql_once('s', 'typed:v1', 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'::uuid::text, '{}', 'SELECT 1/0');
 
--- Explicit casts apply: as text, 201.0 would not be an integer.
+-- A status of 201.0 is a whole number. A fraction is a conflict, and is not rounded.
 SELECT import_requests('cast:v1', $$SELECT 's', 'k', NULL, '1', '201.0'::jsonb, now()$$);
+SELECT type, c.request_key, c.conflict
+  FROM unnest('{numeric,float4,float8,jsonb}'::text[]) AS type, find_request_import_conflicts('cast:v1', format(
+           $$SELECT 's', n, NULL, '1', n::%s, now() FROM unnest('{201.0,201.5}'::text[]) AS n$$, type)) AS c;
 
 -- Further columns are ignored, whatever their names.
 SELECT import_messages('wide', 'SELECT 1, now(), 3 AS invalid');
