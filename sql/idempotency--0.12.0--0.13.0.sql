@@ -246,6 +246,196 @@ BEGIN
 END
 $function$;
 
+COMMENT ON COLUMN @extschema@.idempotency_attempt.token IS
+    'Fencing token, which the worker passes with every call; find_attempt() shows it to every role with access use '
+    'or operate to the scope';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
+    scope text,
+    account_id int8,
+    operation text DEFAULT NULL,
+    request_key text DEFAULT NULL
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    records record;
+    which pg_catalog.text;
+    forgotten pg_catalog.int8 := 0;
+    changed pg_catalog.int8;
+    is_open pg_catalog.bool;
+BEGIN
+    FOR records IN EXECUTE pg_catalog.format($$
+        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
+         WHERE $1 IS NULL
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
+                                                 WHERE o OPERATOR(pg_catalog.=) $1)
+        $$, schema) USING operation
+    LOOP
+        records.state := pg_catalog.replace(records.state, '{schema}', schema);
+        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
+        EXECUTE pg_catalog.format($$
+            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
+             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
+            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
+                records.is_erased, records.state,
+            CASE WHEN records.built_in IS NULL
+                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
+                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
+          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
+        GET DIAGNOSTICS changed = ROW_COUNT;
+        forgotten := forgotten + changed;
+        IF records.built_in IS NULL THEN
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
+            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
+            EXECUTE format($$
+                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
+                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                          FROM %1$s.idempotency_attempt_history AS h
+                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                $$, schema, which, records.mark_gone)
+              USING scope, account_id, operation, request_key, clock_timestamp();
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            forgotten := forgotten + changed;
+            -- The record's condition also works on the history table, whose key columns have the same names.
+            EXECUTE pg_catalog.format($$
+                DELETE FROM %1$s.idempotency_attempt_history AS r
+                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
+                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
+                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
+                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
+                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
+                $$, schema, which) USING scope, account_id, operation, request_key;
+        END IF;
+        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
+        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
+        EXECUTE pg_catalog.format($$
+            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
+            $$, schema, records.table_name, which, records.state)
+           INTO is_open USING scope, account_id, operation, request_key;
+        IF is_open THEN
+            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
+                         ELSE 'request is not finished' END,
+                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
+                    'reconcile_attempt() with verdict completed or refused.',
+                    'idempotency_wrong_state';
+        END IF;
+    END LOOP;
+    RETURN forgotten;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
+    'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
+    'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
+    '40001 table rewritten, 42501 scope not granted';
+
+COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
+    'Erases a stored request and its response, and returns whether there was one. A request leaves a tombstone, which '
+    'rejects retries until any tombstone_retention has passed. A message''s retention starts again; after its purge, '
+    'a redelivery is applied again. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
+    'scope not granted, 55000 not finished';
+
+CREATE OR REPLACE FUNCTION @extschema@.reset_request(scope text, operation text, request_key text) RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    finished CONSTANT text[] := '{completed,refused,gone}';
+    state text;
+    records record;
+    deleted int8;
+BEGIN
+    EXECUTE format('SELECT %s.idempotency_require_owner()', schema);
+    -- This call also checks the arguments.
+    EXECUTE format('SELECT state FROM %s.find_request($1, $2, $3)', schema)
+       INTO state USING scope, operation, request_key;
+    IF state IS NULL THEN
+        RETURN false;
+    ELSIF state <> ALL (finished) THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '55000',
+                CASE state WHEN 'abandoned' THEN 'an abandoned key cannot be reset' ELSE 'request is not finished' END,
+                CASE state WHEN 'abandoned' THEN 'The client was told that the request will never be performed. '
+                                                 'Use a new key.'
+                           ELSE 'For an attempt, ask the provider for the outcome, and record it with '
+                                'reconcile_attempt(). Use the verdict retry only if the provider did nothing.' END,
+                'idempotency_wrong_state';
+    END IF;
+    EXECUTE format('SELECT * FROM %s.idempotency_record_tables() AS t WHERE COALESCE(t.built_in = $1, true) '
+                   'ORDER BY t.built_in NULLS LAST LIMIT 1', schema) INTO records USING operation;
+    -- Check the state again, because the key may have been purged and used by a new request meanwhile.
+    EXECUTE format('DELETE FROM %s.%I AS r WHERE %s AND %s = ANY (%L)', schema, records.table_name, records.is_request,
+                   replace(records.state, '{schema}', schema COLLATE "C"), finished)
+      USING scope, CASE operation WHEN 'debit:v1' THEN scope END::int8, operation, request_key;
+    GET DIAGNOSTICS deleted = ROW_COUNT;
+    IF deleted = 0 THEN
+        RETURN false;
+    ELSIF records.built_in IS NULL THEN
+        EXECUTE format('DELETE FROM %s.idempotency_attempt_history AS r WHERE %s', schema, records.is_request)
+          USING scope, NULL::int8, operation, request_key;
+    END IF;
+    -- In a JSON string, no line break can forge another line of the log.
+    RAISE LOG 'idempotency key was reset by login role %: scope %, operation %, key %, state %',
+        to_json(SESSION_USER), to_json(scope), to_json(operation), to_json(request_key), state;
+    RETURN true;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_next_statement(
+    kind text,
+    scope text,
+    operation text,
+    request_key text
+) RETURNS text
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE
+               -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
+               -- outcome first.
+               WHEN kind = ANY (ARRAY['unknown', 'stale', 'retrying', 'released']) THEN format(
+                   'SELECT state, replayed FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
+                   'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
+                   'token in idempotency_keys, or NULL if it has none'');',
+                   c.relnamespace::regnamespace, scope, operation, request_key,
+                   CASE WHEN kind = ANY (ARRAY['unknown', 'stale']) THEN 'completed, refused or retry'
+                        WHEN kind = 'released' THEN 'completed, refused or abandoned'
+                        ELSE 'completed or refused' END)
+               WHEN kind = 'purge' THEN format(
+                   'CALL %s.purge_idempotency();', c.relnamespace::regnamespace)
+           END
+      FROM pg_class AS c
+     WHERE c.oid = '@extschema@.idempotency_record'::regclass;
+END;
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

@@ -50,7 +50,8 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt.completed_at IS 'Time at which
 COMMENT ON COLUMN @extschema@.idempotency_attempt.expires_at IS
     'Earliest time at which the record may be purged, by the current retention of the operation; NULL means never';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.token IS
-    'Fencing token, which the worker passes with every call; only shown to the current worker and to operators';
+    'Fencing token, which the worker passes with every call; find_attempt() shows it to every role with access use '
+    'or operate to the scope';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.attempt IS 'Number of the attempt, from 1, for display';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.lease_until IS 'End of the current worker''s lease';
 COMMENT ON COLUMN @extschema@.idempotency_attempt.retry_after IS 'Remaining time of another worker''s lease';

@@ -14,7 +14,7 @@ BEGIN ATOMIC
                -- This statement deliberately fails if it is run unchanged, because an operator has to find out the
                -- outcome first.
                WHEN kind = ANY (ARRAY['unknown', 'stale', 'retrying', 'released']) THEN format(
-                   'SELECT state FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
+                   'SELECT state, replayed FROM %s.reconcile_attempt(%L, %L, %L, verdict => %L, '
                    'response => ''the response as JSON, or NULL'', note => ''the evidence'', expected_token => ''the '
                    'token in idempotency_keys, or NULL if it has none'');',
                    c.relnamespace::regnamespace, scope, operation, request_key,

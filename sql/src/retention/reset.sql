@@ -25,7 +25,8 @@ BEGIN
                 CASE state WHEN 'abandoned' THEN 'an abandoned key cannot be reset' ELSE 'request is not finished' END,
                 CASE state WHEN 'abandoned' THEN 'The client was told that the request will never be performed. '
                                                  'Use a new key.'
-                           ELSE 'To let an attempt run again, call reconcile_attempt() with the verdict retry.' END,
+                           ELSE 'For an attempt, ask the provider for the outcome, and record it with '
+                                'reconcile_attempt(). Use the verdict retry only if the provider did nothing.' END,
                 'idempotency_wrong_state';
     END IF;
     EXECUTE format('SELECT * FROM %s.idempotency_record_tables() AS t WHERE COALESCE(t.built_in = $1, true) '

@@ -314,8 +314,8 @@ BEGIN
               USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
                     CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
                          ELSE 'request is not finished' END,
-                    'Finish the request, then retry. To finish an attempt, use reconcile_attempt() with verdict '
-                    'completed or refused; after a retry verdict, use begin_attempt() and refuse_attempt().',
+                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
+                    'reconcile_attempt() with verdict completed or refused.',
                     'idempotency_wrong_state';
         END IF;
     END LOOP;
@@ -330,8 +330,8 @@ LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
 COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
     'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
-    'their number. Tombstones remain, which reject duplicates. Errors: 22023 invalid argument, 40001 table rewritten, '
-    '42501 scope not granted';
+    'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
+    '40001 table rewritten, 42501 scope not granted';
 
 CREATE FUNCTION @extschema@.forget_request(
     scope text,
@@ -341,6 +341,7 @@ CREATE FUNCTION @extschema@.forget_request(
 LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
 AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
 COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
-    'Erases a stored request and its response, and returns whether there was one. A tombstone remains: a retry is '
-    'rejected as gone, a redelivery changes nothing. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
+    'Erases a stored request and its response, and returns whether there was one. A request leaves a tombstone, which '
+    'rejects retries until any tombstone_retention has passed. A message''s retention starts again; after its purge, '
+    'a redelivery is applied again. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
     'scope not granted, 55000 not finished';

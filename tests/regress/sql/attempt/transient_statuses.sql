@@ -51,8 +51,19 @@ SELECT state FROM begin_attempt('s', 'pay:v1', 'attempt', '{}', token => :a);
 SELECT n, a.code, a.reason, a.hint FROM (VALUES
     (1, $$SELECT complete_attempt('s', 'pay:v1', 'attempt', 'aaaaaaaa-0000-4000-8000-000000000000', '{}', 503)$$),
     (2, $$SELECT refuse_attempt('s', 'pay:v1', 'attempt', 'aaaaaaaa-0000-4000-8000-000000000000', '{}', 429)$$)) AS v (n, statement), t.attempt(statement) AS a ORDER BY n;
-SELECT state FROM mark_attempt_unknown('s', 'pay:v1', 'attempt', :a);
+-- After the worker has followed the hint, a retry cannot call the provider again.
+SELECT fail_attempt('s', 'pay:v1', 'attempt', :a);
+SELECT state FROM begin_attempt('s', 'pay:v1', 'attempt', '{}');
 SELECT a.code, a.reason, a.hint FROM t.attempt($$SELECT reconcile_attempt('s', 'pay:v1', 'attempt', 'refused', 'busy', http_status => 503)$$) AS a;
 SELECT state FROM find_attempt('s', 'pay:v1', 'attempt');
+-- No hint advises a verdict without asking the provider. Here it did nothing, so the request may run again.
+SELECT a.hint FROM unnest('{reset_request,forget_request}'::text[]) AS f, t.attempt('SELECT ' || f || $$('s', 'pay:v1', 'attempt')$$) AS a;
+SELECT state FROM reconcile_attempt('s', 'pay:v1', 'attempt', 'retry', 'not charged');
+SELECT state FROM begin_attempt('s', 'pay:v1', 'attempt', '{}', token => :b);
+-- After the second run, the provider reports a charge. A retry gets that outcome, and the record can be erased.
+SELECT fail_attempt('s', 'pay:v1', 'attempt', :b);
+SELECT state FROM reconcile_attempt('s', 'pay:v1', 'attempt', 'completed', 'charged', '1', 201);
+SELECT state, replayed, http_status FROM begin_attempt('s', 'pay:v1', 'attempt', '{}');
+SELECT forget_request('s', 'pay:v1', 'attempt');
 
 DROP EXTENSION idempotency CASCADE;

@@ -55,6 +55,16 @@ SELECT o.request_key, r.code FROM outdated AS o, t.attempt(o.statement) AS r ORD
 SET ROLE idempotency_test_operator;
 SELECT r.result, count(*) FROM edited AS e, t.attempt(e.statement) AS r GROUP BY 1;
 
+-- The statement reports a replay, after which the operator must not write the related rows again.
+RESET ROLE;
+CALL t.play('{unknown then completed}');
+SET ROLE idempotency_test_operator;
+SELECT statement FROM edited \gset
+\set ECHO none
+:statement
+:statement
+\set ECHO all
+
 SELECT next_statement FROM idempotency_attention WHERE kind = 'purge' \gexec
 RESET ROLE;
 SELECT replace(next_statement, 'COMMIT or ', '') FROM idempotency_attention WHERE kind = 'prepared' \gexec
