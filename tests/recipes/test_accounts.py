@@ -17,10 +17,9 @@ def test_debit_ignores_the_applications_table_account(database):
 
 def test_retry_while_the_account_is_deleted(database):
     recipe = Recipe("accounts.md", "Delete an account")
-    run(database, recipe.between("INSERT", "debit_once"))
-    database.execute("UPDATE idempotency.account SET balance = 5000")
+    debit = "SELECT idempotency.debit_once(7, 'checkout-1', 1000)"
+    database.execute(f"INSERT INTO idempotency.account VALUES (7, 5000); {debit}")
     delete = recipe.between("FOR UPDATE", "DELETE FROM idempotency.account")
-    debit = recipe.find("debit_once")
     late = overlap(database, lambda one: run(one, delete), lambda other: other.execute(debit.replace("-1", "-2")))
     assert isinstance(late.exception(), psycopg.errors.ForeignKeyViolation)
     with pytest.raises(psycopg.errors.ForeignKeyViolation):

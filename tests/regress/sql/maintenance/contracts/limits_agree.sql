@@ -30,10 +30,10 @@ CREATE TABLE t.probe (name, call) AS VALUES
     ('Nesting of `default_values`', $$define_operation(t.key(), default_values => t.nested(%s))$$);
 SELECT lease_until BETWEEN now() + o.lease AND clock_timestamp() + o.lease AS has_default_lease
   FROM begin_attempt('s', 'a:v1', 'noted', '1', token => md5('')::uuid),
-       (SELECT make_interval(secs => value) FROM t.documented WHERE name = 'Lease, by default') AS o (lease);
+       (SELECT substring(:'reference' FROM 'default lease is (\d+ seconds)')::interval) AS o (lease);
 
 SELECT name, p.call, most.message AS at_the_limit, more.code AS above_the_limit
-  FROM t.probe AS p FULL JOIN (SELECT * FROM t.documented WHERE name <> 'Lease, by default') AS d USING (name),
+  FROM t.probe AS p FULL JOIN t.documented AS d USING (name),
        t.attempt('SELECT ' || format(p.call, d.value)) AS most, t.attempt('SELECT ' || format(p.call, d.value + 1)) AS more
  WHERE most.code = '22023' OR more.code IS DISTINCT FROM '22023' OR d.value IS NULL;
 
