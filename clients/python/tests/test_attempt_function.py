@@ -7,7 +7,10 @@ from functools import partial
 import django.db
 import pg_idempotency as package
 import pytest
-from test_core import never, subject  # noqa: F401
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from sqlalchemy import create_engine
+from test_core import Subject, never, subject  # noqa: F401
 
 # ruff: noqa: F811
 FIND = "SELECT state FROM idempotency.find_attempt(%s, 'book:v1', 'k')"
@@ -27,6 +30,40 @@ def test_retry_after(subject, database):
     with pytest.raises(package.InProgressError) as raised:
         subject.attempt(never, "book:v1")
     assert 3000 < pickle.loads(pickle.dumps(raised.value)).retry_after <= 3600
+
+
+@pytest.mark.parametrize("subject", ["sqlalchemy session", "async sqlalchemy session"], indirect=True)
+@pytest.mark.parametrize("has_default", [False, True])
+def test_lease_is_renewed_on_the_engine_that_get_bind_chose(subject: Subject, has_default: bool) -> None:
+    session = getattr(subject.connection, "sync_session", subject.connection)
+    chosen, other = [session.bind], create_engine("sqlite://")
+    session.get_bind = lambda *_, **__: chosen[-1]
+    session.bind = other if has_default else None
+    lease_end = partial(subject.select, "SELECT lease_until FROM idempotency.find_attempt(%s, 'charge:v1', 'k')")
+
+    def call(_: package.Attempt) -> None:
+        chosen.append(other)  # As for a read on a replica.
+        first = lease_end()
+        subject.until(lambda: lease_end() > first)
+        chosen.pop()
+
+    assert subject.attempt(call, lease=0.3).state == "completed"
+
+
+@pytest.mark.parametrize("subject", ["django"], indirect=True)
+def test_django_closes_the_connection_of_a_renewal(subject: Subject) -> None:
+    opened = []
+
+    def note(connection: BaseDatabaseWrapper, **_: object) -> None:
+        opened.append(connection.connection)
+
+    def call(_: package.Attempt) -> None:
+        connection_created.connect(note)
+        subject.until(lambda: opened)
+        connection_created.disconnect(note)
+
+    subject.attempt(call, lease=0.3)
+    subject.until(lambda: opened[0].closed)
 
 
 def test_response_that_is_not_json(subject):

@@ -11,6 +11,7 @@ from contextlib import (
     closing,
     contextmanager,
 )
+from functools import cached_property
 from typing import Any, Self, cast
 
 from .._support.private_names import in_psycopg_block, in_sqlalchemy_block, is_block_of_test
@@ -287,18 +288,22 @@ class _SqlAlchemyBase(_Base):
     def bind(self) -> Any:
         return self.connection.get_bind() if hasattr(self.connection, "get_bind") else self.connection
 
+    @cached_property
+    def engine(self) -> Any:
+        """The synchronous engine at the start of the call. A custom get_bind() may choose another one later."""
+        return SqlAlchemy(self.synchronous()).bind().engine
+
     def is_postgresql(self) -> bool:
-        return is_postgresql_dialect(self.bind().dialect)
+        return is_postgresql_dialect(self.engine.dialect)
 
     def placeholder(self) -> Placeholder:
         return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"
 
     def in_transaction(self) -> bool:
         """Also true if the session has joined a request's transaction, or is bound to a connection that has one."""
-        bind = self.bind()
         if hasattr(self.connection, "get_bind") and JOINED in self.connection.info:
             return True
-        return bool(self.connection.in_transaction() or (hasattr(bind, "in_transaction") and bind.in_transaction()))
+        return any(hasattr(it, "in_transaction") and it.in_transaction() for it in (self.connection, self.bind()))
 
     def in_block(self) -> bool:
         # SQLAlchemy lets commit() end the transaction of a "with" block, which then can no longer roll back.
@@ -324,7 +329,7 @@ class SqlAlchemy(_SqlAlchemyBase, Driver):
 
     @contextmanager
     def background(self) -> Iterator[Driver]:
-        with self.bind().engine.connect() as connection:
+        with self.engine.connect() as connection:
             yield SqlAlchemy(connection)
 
 
@@ -334,11 +339,9 @@ class AsyncSqlAlchemy(_SqlAlchemyBase, AsyncDriver):
 
     @contextmanager
     def background(self) -> Iterator[AsyncDriver]:
-        from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
-
-        bind = getattr(self.connection, "bind", self.connection)
-        # A session holds a connection only during a transaction.
-        yield AsyncSqlAlchemy(AsyncSession(bind if isinstance(bind, AsyncEngine) else bind.engine))
+        session = sys.modules["sqlalchemy.ext.asyncio"].AsyncSession()  # It holds a connection only in a transaction.
+        session.sync_session.bind = self.engine
+        yield AsyncSqlAlchemy(session)
 
 
 def is_instance(value: object, module: str, name: str) -> bool:
