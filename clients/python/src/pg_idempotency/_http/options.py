@@ -56,6 +56,9 @@ class Options(TypedDict, total=False):
     """A synchronous function of the response, whose body is not compressed. If it returns true or raises an exception,
     the response counts as a 5xx. In transaction mode this rolls back, so select only responses that report no
     successful write.
+
+    To decode Brotli, the package needs brotli or brotlicffi 1.2 or later. For zstd, it needs Python 3.14,
+    backports.zstd or zstandard. A body that it cannot decode keeps its Content-Encoding, and causes a warning.
     """
     on_outcome: Callable[[OutcomeEvent], object]
     """A synchronous function that is called once for each keyed request that reaches the adapter, when the outcome is

@@ -20,7 +20,7 @@ from ..errors import (
     setup_error,
     with_entry,
 )
-from .encoding import acceptable
+from .encoding import acceptable, for_is_failure
 from .events import Mode, OutcomeEvent, Report
 from .key import parse_key
 from .options import UNPROTECTED, UnusedTransaction
@@ -144,7 +144,7 @@ class Route:
         if is_server_error(response.status) or not self.is_failure:
             return is_server_error(response.status)
         try:
-            return bool(self.is_failure(acceptable(response, None, self.max_response_bytes)))
+            return bool(self.is_failure(for_is_failure(response, self.max_response_bytes)))
         except Exception:
             logger.exception("is_failure raised an error, so the response counts as a failure")
             return True
