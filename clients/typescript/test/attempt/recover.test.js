@@ -196,6 +196,15 @@ test('a key of attempt() has no method or path, and replays a recovered Result',
   }
 });
 
+test('an HTTP response for a key of attempt() is stored, with a warning that names Result', async () => {
+  const { recover, scope, operation, logged } = await incident();
+  for (const key of ['plain', 'wrapped']) await assert.rejects(attempt(pool, scope, operation, key, {}, assert.fail));
+  const decide = ({ key }) => ({ response: key === 'wrapped' ? new Result(PAID) : PAID });
+  assert.deepEqual(await recover(decide), { ...NONE, recovered: 3 });
+  const keysInWarnings = logged.flatMap(({ message }) => /new Result\(.* key="(.*)"/.exec(message)?.[1] ?? []);
+  assert.deepEqual(keysInWarnings, ['plain']);
+});
+
 test("a worker that hangs in record blocks only its key, and record has the session's lock_timeout", async () => {
   const { recover, send } = await incident();
   await send({ 'idempotency-key': 'later' });
