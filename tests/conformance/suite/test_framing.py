@@ -2,15 +2,17 @@
 
 import socket
 from contextlib import closing
+from http.client import IncompleteRead
 
 import h11
 import pytest
-from support import until
+from support import Client, until
 
 pytestmark = pytest.mark.once
 
 # Framing headers that a handler has set itself, as Hono's streamText does.
 SIZED, CHUNKED = {"Content-Length": "18"}, {"Transfer-Encoding": "chunked"}
+TOO_LONG = {"Content-Length": "100", "Connection": "close"}
 # The variant, the plan, and the length of the first response's body if the handler chooses it.
 KINDS = [
     ("default", {}, 18),
@@ -73,3 +75,23 @@ def test_replaced_refusal(client):
         until(lambda key=key: client.state("repeat:v1", str(key)) == "released")
         status, body = read(client.start("attempt_repeatable", key=str(key), status=400, **plan))
         assert status == 409 and b"idempotency_outcome_unknown" in body, plan
+
+
+@pytest.mark.attempt
+@pytest.mark.parametrize("body", ["stream", "binary"])
+def test_short_body_is_replayed_only_if_the_first_response_was_complete(client: Client, body: str) -> None:
+    try:
+        first = client.send("attempt_default", body=body, headers=TOO_LONG)
+    except (IncompleteRead, ConnectionError):
+        assert client.retry("attempt_default").problem == (409, "outcome_unknown")
+    else:
+        assert body == "binary", "a framework can correct only the length of a body in memory"
+        assert client.send("attempt_default").body == first.body
+
+
+def test_short_body_commits_its_transaction_with_a_warning(client: Client) -> None:
+    start = client.app.written
+    with closing(client.start(body="stream", headers=TOO_LONG)):
+        until(lambda: "ended before its Content-Length" in client.app.output(start))
+        assert client.retry().replayed
+    assert client.count() == 1

@@ -18,6 +18,7 @@ use tracing::Instrument;
 
 use super::recorder::{Phase, Progress, announced_length};
 use crate::database::Error;
+use crate::http::response::ends_early;
 use crate::http::stored::is_cors;
 
 /// How long the end of a response waits for a database that does not respond.
@@ -165,7 +166,12 @@ async fn confirm(Channels { progress, status, recorded }: Channels, mut response
     if matches!(progress.get(), Phase::NotStarted | Phase::Running) {
         return response;
     }
-    let _ = status.send(response.status());
+    // The recorder detects a short stream. A body in memory is judged here, after middleware could correct its length.
+    // For an empty body, the server does that.
+    match response.body().size_hint().exact() {
+        Some(size) if size > 0 && ends_early(response.status(), response.headers(), size) => drop(status),
+        _ => _ = status.send(response.status()),
+    }
     let recorded = async { drop(tokio::time::timeout(MAX_DELAY, recorded).await) }.boxed();
     let remaining = announced_length(response.headers(), response.body());
     if progress.get() == Phase::Stopped {

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::header::CONTENT_LENGTH;
 use axum::http::{HeaderMap, response};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
@@ -18,6 +17,7 @@ use tracing::Instrument;
 use super::current::CurrentAttempt;
 use crate::database::Error;
 use crate::http::Config;
+use crate::http::response::content_length;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -93,7 +93,7 @@ impl Drop for Run {
 /// Returns the body's exact size or Content-Length, if known. The server stops reading a body when it has sent this
 /// many bytes.
 pub(super) fn announced_length(headers: &HeaderMap, body: &Body) -> Option<u64> {
-    body.size_hint().exact().or_else(|| headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok())
+    body.size_hint().exact().or_else(|| content_length(headers))
 }
 
 /// The copy of a response whose body has not ended. Dropping it reports that the response is incomplete.

@@ -4,12 +4,13 @@ use std::convert::Infallible;
 
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::http::header::{CONTENT_TYPE, HeaderName};
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, IntoResponseParts, Response, ResponseParts};
 use futures_util::StreamExt;
 use serde::Serialize;
 
-use super::status::status_code;
+use super::status::{has_body, status_code};
 use crate::database::{Detail, Error, Mistake, Outcome};
 
 pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
@@ -97,4 +98,13 @@ pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes, Error> 
         tokio::task::coop::consume_budget().await;
     }
     Ok(buffer.into())
+}
+
+pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+/// Returns true if a client that gets this status and these headers expects a body of more than `size` bytes.
+pub(crate) fn ends_early(status: StatusCode, headers: &HeaderMap, size: u64) -> bool {
+    has_body(status) && content_length(headers).is_some_and(|length| size < length)
 }

@@ -49,6 +49,10 @@ pub(crate) fn is_success(status: StatusCode) -> bool {
     status < StatusCode::BAD_REQUEST
 }
 
+pub(crate) fn has_body(status: StatusCode) -> bool {
+    !matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT | StatusCode::NOT_MODIFIED)
+}
+
 /// Returns true from status 500 on. Unlike `is_server_error`, this includes the statuses above 599.
 pub(crate) fn is_fault(status: StatusCode) -> bool {
     status >= StatusCode::INTERNAL_SERVER_ERROR

@@ -15,7 +15,7 @@ use super::begin::{Open, RETRIED, Role, Slot, State};
 use crate::database::{Detail, Error, Mistake, statements};
 use crate::http::identity::IGNORED_KEY;
 use crate::http::problem::ReadOnly;
-use crate::http::response::read_body;
+use crate::http::response::{ends_early, read_body};
 use crate::http::status::{self, Final};
 use crate::http::{Commit, Config, Mode, Observer, RequestOutcome, Rollback, UnusedTransaction, Upload, stored};
 
@@ -24,6 +24,8 @@ const UNUSED: &str = "a request with an idempotency key succeeded without using 
     take Tx in the handler and run its queries on it, use Mode::Attempt, or set unused_transaction";
 const CLIENT_ERROR: &str = "a 4xx response committed its transaction, which may hold half of the work if it came from \
     `?`; set Mode::Transaction, and add Commit to the 4xx responses that must commit";
+const TRUNCATED: &str = "a response ended before its Content-Length, but its request commits, and retries get the \
+    short body; correct that header, or fail the stream to roll back";
 const DETACHED: &str = "a task still held Tx when the handler returned, so its failure cannot roll back its writes; \
     await the task in the handler, or use after_commit or Mode::Attempt with the pool";
 
@@ -187,6 +189,10 @@ impl Exchange {
     /// Stores the response or its 410 marker. Without a key, only checks that the transaction is intact.
     async fn complete(&self, open: &mut Open, response: &response::Parts, body: &[u8]) -> Result<(), Error> {
         let Some(key) = &open.key else { return open.transaction.verify_and_lower_fence().await };
+        // The header may merely be wrong, and be corrected on its way to the client, so this is no reason to roll back.
+        if ends_early(response.status, &response.headers, body.len() as u64) {
+            self.config.warn(self.route.as_ref(), Mistake::NOT_STORED, TRUNCATED);
+        }
         let completion = if self.config.store_body {
             stored::completion(response, body)
         } else {

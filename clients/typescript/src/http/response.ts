@@ -1,4 +1,5 @@
 // A response and its headers, independent of any framework.
+import { hasBody } from './status.js';
 
 /** A complete HTTP response. Header names are in lower case. */
 export interface HttpResponse {
@@ -15,6 +16,21 @@ export const HEADER_NAME = /^[\w!#$%&'*+.^`|~-]+$/;
 
 /** A complete body is sent with its length, which these headers of a stream would contradict. */
 export const isStreamHeader = (name: string): boolean => name === 'transfer-encoding' || name === 'trailer';
+
+type Head = Pick<HttpResponse, 'status' | 'headers'>;
+
+/** Whether a client that gets this head would expect a body of more than `size` bytes. */
+export const endsEarly = ({ status, headers }: Head, size: number): boolean =>
+  hasBody(status) &&
+  headers.some(([name, value]) => name === 'content-length' && size < Number(value)) &&
+  !headers.some(([name]) => name === 'transfer-encoding');
+
+/**
+ * Like `endsEarly`, for a head that the server may still correct. A response of `fetch` has a decoded body, but keeps
+ * the Content-Length of the encoded one, so that length proves nothing.
+ */
+export const seemsTruncated = (head: Head, size: number): boolean =>
+  endsEarly(head, size) && !head.headers.some(([name]) => name === 'content-encoding');
 
 /** Accepts the forms that Node's writeHead does: an object, a list of pairs, or alternating names and values. */
 export function toList(headers: object | null | undefined): HeaderList {

@@ -12,7 +12,7 @@ import { watched } from '../database/shared-transaction/other-connections.js';
 import { withRemedy, unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { type Key, STATE } from '../database/statements.js';
 import { problem } from '../http/problem.js';
-import type { HttpResponse } from '../http/response.js';
+import { type HttpResponse, seemsTruncated } from '../http/response.js';
 import type { Route } from '../http/route.js';
 import { isError, ruleFor } from '../http/status.js';
 import { isFailure, toStoredResult } from '../http/stored.js';
@@ -34,6 +34,9 @@ const CANCELLED = 'an outer interceptor reported success while the handler was s
 const FALSE_SUCCESS =
   "an error rolled back the handler's writes, but the application responded to it with a status below 400; " +
   'to keep the writes, send that response from the handler, or throw an error that has its status';
+const TRUNCATED =
+  'a response ended before its Content-Length, but its request commits, and retries get the short body; ' +
+  'correct that header, or fail the stream to roll back';
 
 /** The parts of a route that its requests need. */
 interface Policy<Request extends object> extends Route<Request> {
@@ -161,6 +164,8 @@ export class Handling<Request extends object> {
 
   /** Stores the response and sends COMMIT. Returns false for a transient status, or a 4xx in an aborted transaction. */
   private async store(key: Key, response: HttpResponse): Promise<boolean> {
+    // The header may merely be wrong, and be corrected on its way to the client, so this is no reason to roll back.
+    if (seemsTruncated(response, response.body.length)) this.route.warnOnce(this.exchange, TRUNCATED);
     const result = toStoredResult(this.route.options, response);
     const finish = key.finish(result, STATE);
     const steps: Step[] = [finish];

@@ -1,9 +1,12 @@
 // Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
 import { BodyCopy } from '../attempt/body-copy.js';
-import { type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
+import { type Captured, type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
+import { seemsTruncated } from '../http/response.js';
 import { inNextTurn, within } from '../support/timers.js';
 import { ignore } from '../support/warnings.js';
 import { toResponse } from './response.js';
+
+const ifComplete = (response: Captured, size: number) => (seemsTruncated(response, size) ? NO_RESPONSE : response);
 
 /** Applies `Claim.substitute` to a response, or to the status of an error. */
 export async function substitute(
@@ -31,7 +34,7 @@ export async function relay(claim: Claim, response: Response, disconnected: Abor
   const isUnreadable = body?.locked || headers.has('x-hono-already-sent');
   if (!body || isUnreadable) {
     await claim.finish(
-      isUnreadable ? NO_RESPONSE : { status, headers: [...headers], body: Buffer.alloc(0) },
+      isUnreadable ? NO_RESPONSE : ifComplete({ status, headers: [...headers], body: Buffer.alloc(0) }, 0),
       !isUnreadable,
     );
     return response;
@@ -110,7 +113,7 @@ class Pump {
       return this.output.error(error);
     }
     const { body } = copy;
-    this.whole = claim.finish({ ...head, body }, /* hasStopped */ true).then(() => body);
+    this.whole = claim.finish(ifComplete({ ...head, body }, copy.size), /* hasStopped */ true).then(() => body);
     this.onStall();
     await this.whole;
     for (const chunk of held) this.send(chunk);

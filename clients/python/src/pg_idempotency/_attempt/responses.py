@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from .._http.encoding import DESCRIBE_ENCODED_BODY, acceptable
 from .._http.status import WITHOUT_BODY
-from .._http.stored import Response
+from .._http.stored import Response, declared_length
 from ..errors import NotAcceptableError
 
 Headers = Iterable[tuple[str, str]]
@@ -17,9 +17,7 @@ class Capture:
 
     def __init__(self, status: int, headers: Headers, limit: int) -> None:
         self.status, self._headers, self._limit = status, list(headers), limit
-        declared = _by_name(self._headers).get("content-length", [""])[0].strip()
-        self.length = 0 if status in WITHOUT_BODY else int(declared) if declared.isdecimal() else None
-        """The body's length in bytes: 0 if the status allows no body, else Content-Length, or None without it."""
+        self.length = declared_length(status, self._headers)
         self._body, self._size = bytearray(), 0
 
     def add(self, chunk: bytes) -> None:

@@ -95,6 +95,12 @@ class Response(NamedTuple):
         return Response(status, [("content-type", "application/json"), ("idempotent-replayed", "true")], content)
 
 
+def declared_length(status: int, headers: Sequence[tuple[str, str]]) -> int | None:
+    """Returns the body's length in bytes: 0 if the status allows no body, else Content-Length, or None without it."""
+    declared = next((value.strip() for name, value in headers if name.lower() == "content-length"), "")
+    return 0 if status in WITHOUT_BODY else int(declared) if declared.isdecimal() else None
+
+
 def replayable(response: object) -> Result:
     """Validates a response that an operator or a recovery job has built, and returns its stored form."""
     if not isinstance(response, Response) or not isinstance(response.body, bytes):

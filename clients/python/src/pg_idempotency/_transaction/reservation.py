@@ -9,7 +9,7 @@ from .._database.statements import Call, Result, literal, text
 from .._http.events import Report
 from .._http.route import Route
 from .._http.status import is_server_error, is_success
-from .._http.stored import Response
+from .._http.stored import Response, declared_length
 from .._support.log import has_warned, warn_once
 from ..errors import (
     InvalidArgumentError,
@@ -187,6 +187,12 @@ class Reservation(ABC):
 
     def _store(self, response: Response) -> bool:
         """Stores the response with the key, without committing. Returns False if its status is transient."""
+        # The header may merely be wrong, and be corrected on its way to the client, so this is no reason to roll back.
+        if len(response.body) < (declared_length(response.status, response.headers) or 0):
+            warn_once(
+                f"{self.name}: a response ended before its Content-Length, but its request commits, and retries get "
+                "the short body; correct that header, or fail the stream to roll back"
+            )
         try:
             result = self.route.to_store(response)
             with self.guard.paused(), self.guard.in_reserving_role(self._set_role):

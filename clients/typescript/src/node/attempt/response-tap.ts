@@ -5,7 +5,7 @@ import { BodyCopy } from '../../attempt/body-copy.js';
 import { type Captured, type Claim, NO_RESPONSE } from '../../attempt/claim.js';
 import type { Replacement } from '../../attempt/headers.js';
 import { mayHaveKey } from '../../http/key.js';
-import { type HeaderList, type HttpResponse, toGroups, toList } from '../../http/response.js';
+import { endsEarly, type HeaderList, type HttpResponse, toGroups, toList } from '../../http/response.js';
 import { hasBody, isInterim } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import { ignore } from '../../support/warnings.js';
@@ -38,6 +38,8 @@ interface Recording {
   client: Client;
   resolve(outcome: Captured | string): void;
   head?: { status: number; headers: HeaderList };
+  /** The head after any middleware outside the tap, which may have removed the Content-Length. */
+  sentHead?: Recording['head'];
   /** The calls that wait for `release`. */
   held: (() => unknown)[];
   hasEnded: boolean;
@@ -47,6 +49,9 @@ interface Recording {
 
 /** Intercepts a response's `writeHead`, `write` and `end`. They pass through until `record` or `replace` is called. */
 export class Tap {
+  /** Whether the body has ended before the Content-Length that the client gets. */
+  isTruncated = false;
+
   /** The methods that currently replace the original ones. */
   private layer?: Partial<Methods>;
   private recording?: Recording;
@@ -99,6 +104,9 @@ export class Tap {
           if (substitute) return this.discard(recording, substitute);
           const result = original.writeHead(...args);
           recording.head = head;
+          // Node keeps the headers that were passed to writeHead only if some were set before.
+          const kept = toList(response.getHeaders());
+          if (response.headersSent) recording.sentHead = kept.length ? { ...head, headers: kept } : head;
           return result;
         },
         write: (...args) => this.write(recording, args),
@@ -190,6 +198,7 @@ export class Tap {
     if (recording.isDiscarded) return this.layer!.end!(...args);
     copy.append(chunk);
     recording.hasEnded = true;
+    this.isTruncated = [recording.head, recording.sentHead].every((head) => head && endsEarly(head, copy.size));
     markEnded(response);
     response.once('finish', args.find(isCallback) ?? ignore);
     held.push(() => (chunk.length ? original.end(chunk) : original.end()));

@@ -17,7 +17,7 @@
 // `notPerformed`, may a retry run a repeatable operation again.
 import { AsyncLocalStorage, AsyncResource, executionAsyncId, executionAsyncResource } from 'node:async_hooks';
 import type { ServerResponse } from 'node:http';
-import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS } from '../../attempt/claim.js';
+import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS, NO_RESPONSE } from '../../attempt/claim.js';
 import { nextTurn, within } from '../../support/timers.js';
 import { ignore } from '../../support/warnings.js';
 import { wrap } from '../response.js';
@@ -172,7 +172,7 @@ export class Run {
     const isOwn = isCertain || (this.origin !== 'middleware' && !hasOutlived && this.handedOver !== 'error');
     const recorded = this.returned.then(() => {
       // A handler that responds inside its transaction fails afterward if the commit does.
-      const own = this.hasFailedAfterResponding ? LATE_FAILURE : response;
+      const own = this.hasFailedAfterResponding ? LATE_FAILURE : this.tap.isTruncated ? NO_RESPONSE : response;
       return this.claim.finish(isOwn ? own : FOREIGN_RESPONSE, isCertain || hasOutlived || !!this.handedOver);
     });
     if (isCertain && hasOutlived) await within(GRACE_MS, this.returned);
