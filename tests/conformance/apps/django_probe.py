@@ -14,11 +14,11 @@ from django_app import BearerName, Order, app, urlpatterns
 from asgiref.sync import sync_to_async
 from django.core.asgi import get_asgi_application
 from django.db import DatabaseError, connection, transaction
-from django.http import HttpResponse, StreamingHttpResponse
+from django.http import HttpRequest, HttpResponse, StreamingHttpResponse
 from django.urls import path
 from pg_idempotency import attempt
 from pg_idempotency.django import current_attempt, idempotent
-from probe import BODIES, headers, steps, variants
+from probe import BODIES, headers, mounted, steps, variants
 from rest_framework.exceptions import APIException
 from rest_framework.response import Response
 from rest_framework.views import APIView
@@ -28,6 +28,8 @@ connection.settings_dict["ATOMIC_REQUESTS"] = os.environ["APP"] == "django_atomi
 if IS_ASYNC := os.environ["APP"] == "django_async":
     app = get_asgi_application()  # noqa: F811
     connection.settings_dict["CONN_MAX_AGE"] = 0  # Under ASGI, each request has a new thread.
+else:
+    app = mounted(app)
 
 
 def step(kind, sql):
@@ -109,10 +111,18 @@ def customer_after_reading(request):
     return request.user.pk
 
 
+def customer_after_parsing(request: HttpRequest) -> str:
+    _ = request.body  # REST framework does not keep the bytes of a form.
+    for upload in request.FILES.getlist("a"):
+        upload.read()
+    return request.user.pk
+
+
 for name, options in variants(lambda request: request.GET.get("key")):
     (add_async if IS_ASYNC and name.startswith("attempt_") else add)(f"probe/{name}/<name>", handle, **options)
 add("probe/unscoped/<name>", handle, scope=lambda request: request.GET.get("scope"))
 add("probe/reader/<name>", handle, scope=customer_after_reading)
+add("probe/parser/<name>", handle, scope=customer_after_parsing)
 add("upload", lambda request: HttpResponse(request.data["file"].read()))
 add("v1/customers", create_customer)
 urlpatterns.append(path("probe/without_drf/<name>", idempotent(scope=lambda _: "everyone")(lambda r, name: handle(r))))

@@ -33,6 +33,7 @@ app.use((req, res, next) => {
 for (const [name, options] of Object.entries(VARIANTS)) {
   app.all(`/probe/${name}/:name`, idempotent((req, res) => handle(req, res, options.mode), options));
 }
+app.use(['/eu', '/us'], express.Router().post('/probe/default/:name', idempotent((req, res) => handle(req, res))));
 app.post('/upload', multer().single('file'), idempotent((req, res) => res.send(req.file.buffer)));
 app.post('/v1/customers', express.urlencoded(), idempotent(async (req, res) => res.json(await createCustomer(req))));
 app.listen(Number(process.env.PORT), '127.0.0.1');

@@ -68,6 +68,13 @@ async def customer_after_reading(request: Request, customer: Customer):
     return customer
 
 
+async def customer_after_parsing(request: Request, customer: Customer) -> str:
+    for value in (await request.form()).getlist("a"):
+        if not isinstance(value, str):
+            await value.read()
+    return customer
+
+
 def add(name, protection, handler=handle):
     handler, dependencies = (protection(handler), []) if name.startswith("attempt_") else (handler, [protection])
     app.api_route(f"/probe/{name}/{{name}}", methods=["GET", "POST", "PUT"], dependencies=dependencies)(handler)
@@ -78,12 +85,18 @@ for name, options in variants(lambda key=None: key):
 add("unscoped", Idempotency(session=get_session, scope=lambda scope=None: scope)())
 add("lookup", Idempotency(session=get_session, scope=customer_from_database)())
 add("reader", Idempotency(session=get_session, scope=customer_after_reading)())
+add("parser", Idempotency(session=get_session, scope=customer_after_parsing)())
 add("block", Idempotency(session=session_in_block, scope=fastapi_app.current_customer)(), handle_in_block)
 add("second_session", idempotent(), lambda session=Depends(get_session, use_cache=False): None)  # noqa: B008
 
 router = APIRouter(dependencies=[idempotent()])
 router.post("/router/{name}")(handle)
 app.include_router(router, prefix="/probe")
+
+mounted = APIRouter(dependencies=[idempotent()])
+mounted.post("/probe/default/{name}")(handle)
+for prefix in "/eu", "/us":
+    app.mount(prefix, mounted)
 
 
 @app.post("/upload", dependencies=[idempotent()])

@@ -5,7 +5,7 @@ from urllib.parse import unquote
 from flask import Response, abort, g, request
 from flask_app import Order, app, db, idempotent
 from pg_idempotency.flask import Idempotency, current_attempt
-from probe import BODIES, headers, steps, variants
+from probe import BODIES, headers, mounted, steps, variants
 from session_steps import step
 from werkzeug.exceptions import HTTPException
 
@@ -38,10 +38,17 @@ def customer_after_reading():
     return g.customer
 
 
+def customer_after_parsing() -> str:
+    for upload in request.files.getlist("a"):
+        upload.read()
+    return g.customer
+
+
 for name, options in variants(lambda: request.args.get("key")):
     add(f"/probe/{name}/<name>", **options)
 add("/probe/unscoped/<name>", scope=lambda: request.args.get("scope"))
 add("/probe/reader/<name>", scope=customer_after_reading)
+add("/probe/parser/<name>", scope=customer_after_parsing)
 add("/upload", lambda: request.files["file"].read())
 add("/v1/customers", create_customer)
 
@@ -55,7 +62,7 @@ def unescaped_location(environ, start_response, application=app.wsgi_app):
     return application(environ, start)
 
 
-app.wsgi_app = unescaped_location
+app.wsgi_app = mounted(unescaped_location)
 idempotent.init_app(app)
 
 

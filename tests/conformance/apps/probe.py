@@ -17,6 +17,9 @@ import itertools
 import json
 import os
 import time
+from collections.abc import Iterable
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+from wsgiref.util import shift_path_info
 
 
 def observe(event):
@@ -58,6 +61,17 @@ def variants(key_in_query):
         yield name, options
         if name not in ("rollback", "impatient", "patient"):
             yield f"attempt_{name}", options | {"mode": "attempt"}
+
+
+def mounted(app: WSGIApplication) -> WSGIApplication:
+    """Also serves the application below /eu and /us."""
+
+    def dispatch(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        if environ["PATH_INFO"].startswith(("/eu/", "/us/")):
+            shift_path_info(environ)
+        return app(environ, start_response)
+
+    return dispatch
 
 
 def headers(plan, attempt):

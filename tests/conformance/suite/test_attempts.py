@@ -3,8 +3,11 @@
 import functools
 import json
 import select
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 
+import psycopg
 import pytest
 from support import (
     FINAL_UNKNOWN,
@@ -45,6 +48,34 @@ def test_response_is_replayed(client, plan):
     assert len(retry.headers.get_all("X-Request-Id")) == 1
     assert retry.headers["X-Request-Id"] != first.headers["X-Request-Id"]
     assert client.count() == 1
+
+
+@pytest.mark.once
+@pytest.mark.parametrize(
+    "plan",
+    [{}, {"body": "empty"}, {"body": "stream"}, {"body": "stream", "headers": {"Content-Length": "18"}}],
+    ids=["bytes", "empty", "stream", "sized stream"],
+)
+def test_response_ends_only_after_it_is_stored(
+    client: Client, connect: Callable[[], psycopg.Connection], plan: dict[str, object]
+) -> None:
+    with ThreadPoolExecutor() as threads, connect() as blocker:
+        with paused(client.database):
+            response = threads.submit(client.send, ROUTE, then=[WAIT], **plan)
+            waiting_backend(client.database)
+            blocker.execute("SELECT FROM idempotency.idempotency_record WHERE scope = %s FOR UPDATE", [client.name])
+        waiting_backend(client.database, "transactionid")
+        # TypeScript buffers a stream for its first 100 ms.
+        assert not wait([response], timeout=0.2).done, "the client has its response, but the record is still locked"
+    assert (response.result().status, client.state()) == (201, "completed")
+
+
+@pytest.mark.once
+def test_cors_headers_of_another_origin_are_not_replayed(client: Client) -> None:
+    name, origin = "Access-Control-Allow-Origin", "https://first.example"
+    assert client.send(ROUTE, headers={name: origin}).headers[name] == origin
+    retry = client.send(ROUTE)
+    assert retry.replayed and name not in retry.headers
 
 
 @pytest.mark.once

@@ -36,6 +36,14 @@ REQUESTS = {
     "deep": documents(*("[" * 2000 + digit + "]" * 2000 for digit in "112")),
     "form": bodies(FORM, "a=1&b=%00+%ff", "b=%00%20%FF&a=1", "a=1&b=%00+%fe", "a=1%26b%3D%00+%ff"),
     "binary": bodies(BINARY, b"\0\xff", b"\0\xff", b"\0\xfe", b""),
+    "end of a large body": bodies(BINARY, *("x" * 200_000 + digit for digit in "112")),
+    "repeated field": [
+        multipart("b", *(("a", None, it) for it in values.split())) for values in (b"1 2", b"1 2", b"3 2", b"1 3")
+    ],
+    "repeated file": [
+        multipart("b", *(("a", "a.png", it) for it in files.split())) for files in (b"1 2", b"1 2", b"3 2", b"1 3")
+    ],
+    "repeated name": bodies(FORM, "a=1&a=2", "a=1&a=2", "a=3&a=2", "a=1&a=3"),
     "empty": [*bodies(None, b"", b""), {}],
     "multipart": [
         multipart("one", NOTE, FILE),
@@ -151,6 +159,23 @@ def test_body_that_was_read_before_the_adapter(client, case):
     for other in different:
         assert client.send(kept, **other).problem == (422, "request_mismatch")
     assert client.count() == 1
+
+
+@pytest.mark.once
+@pytest.mark.only("django", "fastapi", "flask")
+@pytest.mark.parametrize("case", ["repeated name", "repeated file"])
+def test_form_that_was_parsed_before_the_adapter_is_compared_whole(client: Client, case: str) -> None:
+    request, equivalent, *different = REQUESTS[case]
+    assert [client.send("parser", **each).replayed for each in (request, equivalent)] == [False, True]
+    for other in different:
+        assert client.send("parser", **other).problem == (422, "request_mismatch")
+
+
+@pytest.mark.once
+@pytest.mark.only("django", "express", "fastapi", "flask")
+def test_mount_prefix_is_compared(client: Client) -> None:
+    assert [client.send("/eu/probe/default/1").replayed for _ in range(2)] == [False, True]
+    assert client.send("/us/probe/default/1").problem == (422, "request_mismatch")
 
 
 @pytest.mark.once
@@ -279,6 +304,16 @@ def test_missing_scope_is_an_error(client):
 def test_scope_setting(client):
     client.send("tenant", steps=[("commit", "INSERT INTO orders VALUES (DEFAULT, current_setting('app.tenant'), '')")])
     assert client.count() == 1
+
+
+def test_scope_setting_ends_with_its_request(client: Client) -> None:
+    tenant = "coalesce(current_setting('app.tenant', true), '')"
+    steps = [("commit", f"INSERT INTO orders VALUES (DEFAULT, '{client.name}', {tenant})")]
+    take_tenants = "DELETE FROM orders WHERE customer = %s RETURNING item"
+    for route, expected_tenant in ("tenant", client.name), ("default", ""):
+        for number in range(12):  # More than any pool has connections.
+            client.send(route, key=f"{route} {number}", steps=steps)
+        assert set(client.database.execute(take_tenants, [client.name])) == {(expected_tenant,)}
 
 
 def test_cancelled_and_forgotten_keys(client, database):
