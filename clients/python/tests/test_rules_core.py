@@ -12,7 +12,7 @@ from comparison import rows
 from pg_idempotency import aio
 from psycopg2 import extras
 from sqlalchemy.util import greenlet_spawn
-from test_core import subject  # noqa: F401
+from test_core import Subject, subject  # noqa: F401
 
 # ruff: noqa: F811
 
@@ -55,6 +55,25 @@ def test_task_that_outlives_a_failed_callback(subject, function):
         subject.wait(subject.connection.rollback())
     call(subject, function, subject.write)
     assert subject.count() == 1
+
+
+@pytest.mark.parametrize("subject", ["async psycopg", "asyncpg"], indirect=True)
+def test_bulk_write_after_a_failed_callback_is_rejected(subject: Subject) -> None:
+    connection, contexts, orders = subject.connection, [], [(subject.scope, "lamp")]
+
+    def callback(_: object) -> None:
+        contexts.append(contextvars.copy_context())
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        subject.once(callback)
+    if subject.kind == "asyncpg":
+        write = connection.copy_records_to_table("orders", records=orders, columns=["customer", "item"])
+    else:
+        write = connection.cursor().executemany("INSERT INTO orders VALUES (DEFAULT, %s, %s)", orders)
+    with pytest.raises(package.ConfigurationError, match="rolled back"):
+        subject.runner.run(write, context=contexts[0])
+    assert subject.count() == 0
 
 
 def test_connection_of_an_asyncpg_pool(database):

@@ -279,6 +279,24 @@ def test_timeout_leaves_the_next_user_of_the_connection_alone(database):
     assert rows(database) == ["a"]
 
 
+def test_connection_of_a_canceled_handler_is_not_reused() -> None:
+    connections, has_started = [], asyncio.Event()
+
+    async def handler(session: S) -> None:
+        connections.append(session.connection().connection.driver_connection)  # A thread could still use it.
+        has_started.set()
+        await asyncio.Future()
+
+    async def main() -> None:
+        task = asyncio.create_task(call_asgi(application(handler, mode="transaction"), new_key()))
+        await has_started.wait()
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(main())
+    assert connections[0].closed
+
+
 def test_slow_upload_holds_no_connection():
     async def receive():
         held.append(engine.pool.checkedout())

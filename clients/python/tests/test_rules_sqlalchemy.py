@@ -1,5 +1,6 @@
 """The rules of transaction mode in the Flask and FastAPI adapters."""
 
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import wraps
@@ -118,6 +119,14 @@ def test_function_that_writes_on_a_second_connection(serve, database, logged):
     assert_rejected(serve(handler), database, logged, "second connection")
 
 
+def test_write_through_a_copy_of_the_engine_is_rejected(serve: Callable, database: object, logged: Callable) -> None:
+    def handler(_: Session) -> None:
+        with engine.execution_options(isolation_level="SERIALIZABLE").begin() as other:
+            add(other)
+
+    assert_rejected(serve(handler), database, logged, "second connection")
+
+
 def test_permitted_second_connections(serve, database):
     def handler(session):
         create(session)
@@ -178,10 +187,14 @@ def test_attempt_is_rejected_inside_the_transaction(serve):
     assert reason(serve(handler)(new_key())) == (500, "in_transaction")
 
 
-LOCAL = [text("SET LOCAL ROLE shop_reader"), select(func.set_config("app.owner", "bob", True))]
+LOCAL = {
+    "role": text("SET LOCAL ROLE shop_reader"),
+    "set_config": select(func.set_config("app.owner", "bob", True)),
+    "search_path": text("SET LOCAL search_path = bob, public"),
+}
 
 
-@pytest.mark.parametrize("statement", LOCAL, ids=["role", "set_config"])
+@pytest.mark.parametrize("statement", LOCAL.values(), ids=LOCAL)
 def test_local_setting_must_not_outlive_a_commit(serve, database, logged, statement):
     def handler(session):
         session.execute(statement)

@@ -1,10 +1,11 @@
-"""The manual's advice on scopes."""
+"""The values that are scopes, and the manual's advice on them."""
 
 import runpy
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from attempt_support import Case
 from comparison import new_key, rows
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.exceptions import PermissionDenied
@@ -56,3 +57,11 @@ def test_guest_checkout_that_logs_in(database):
     for cookies in {}, {"checkout": "forged"}:
         with pytest.raises(PermissionDenied):
             post(view, key, COOKIES=cookies)
+
+
+@pytest.mark.parametrize("scope", [SimpleNamespace(), {}, ["ada"], b"ada", float("nan"), True], ids=repr)
+def test_value_whose_text_users_could_share_is_not_a_scope(case: Case, scope: object) -> None:
+    case.scope = scope
+    response = case.serve("flask")()
+    assert not case.runs
+    assert response.problem == (500, "configuration")

@@ -11,6 +11,7 @@ mod cancellation;
 mod cases;
 mod comparison;
 mod contention;
+mod endings;
 mod events;
 mod faults;
 mod framing;

@@ -151,6 +151,12 @@ describe('transaction-local settings', () => {
     LEAKS,
     script('a: BEGIN', 'b: BEGIN', setTo('a', 1), setTo('b', 2), 'a: SELECT 1'),
   );
+  const compute = (client) => `${client}: SELECT set_config('app.user', upper('${client}'), true)`;
+  rejects(
+    "another transaction's value, if the server computes both",
+    LEAKS,
+    script('a: BEGIN', 'b: BEGIN', compute('a'), compute('b'), 'a: SELECT 1'),
+  );
   rejects(
     'a reset that is rolled back',
     LEAKS,
