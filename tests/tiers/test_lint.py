@@ -5,7 +5,7 @@ import re
 
 import pytest
 from harness.definitions import read_conditions, read_limits
-from harness.shell import ROOT, lock, names
+from harness.shell import ROOT, Shell, lock, names
 
 UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().splitlines()
 SOURCE_CHECKS = "unsafe boundary entries length imports cycles paths".split()
@@ -96,6 +96,11 @@ class TestSource:
 
     def test_generated(self, sh):
         sh.run("python3 -B scripts/generate --check")
+
+    def test_mutants_apply(self, sh: Shell) -> None:
+        # Inside another repository, git would skip the files without an error.
+        code = 'for patch; do GIT_DIR=/dev/null git apply --check --recount "$patch" || die "update $patch"; done'
+        sh.run(code, *files(r"^tests/mutants/.*\.patch$"))
 
     def test_sql_size(self):
         for path in files(r"^sql/(?!idempotency--|hosted/idempotency\.sql).*\.sql$"):

@@ -1,5 +1,7 @@
 """The Python and TypeScript packages and the Rust crate, each tested with its own tools."""
 
+import os
+
 import pytest
 
 # The newest Python and the newest LTS release of Node.js. All other tests use the runtimes on the PATH.
@@ -33,7 +35,8 @@ RUST = {
 }
 RUST_TESTS = {
     "database/extension": "EDITION=extension crate_cargo test --test database",
-    "calls/extension": "EDITION=extension crate_cargo test --test database -- once:: attempt:: cases:: recovery::",
+    "calls/extension": "EDITION=extension crate_cargo test --test database --"
+    " once:: attempt:: cases:: endings:: recovery::",
     "database/sql_edition": "EDITION=sql_edition crate_cargo test --test database",
     "doctests": "crate_cargo test --doc",
     "fingerprint": "crate_cargo test --test fingerprint",
@@ -96,7 +99,9 @@ class TestTypeScript:
 
     @pytest.mark.parametrize("name", configurations(TYPESCRIPT))
     def test_suite(self, sh, database, name):
-        sh.run(f'cd "$TYPESCRIPT"; {TYPESCRIPT[name]}', EDITION=name.partition("/")[0], expect="pass [1-9]")
+        selected = os.environ.get("TYPESCRIPT_TESTS")
+        command = f"node --test --test-reporter=spec {selected}" if selected else TYPESCRIPT[name]
+        sh.run(f'cd "$TYPESCRIPT"; {command}', EDITION=name.partition("/")[0], expect="pass [1-9]")
 
     @pytest.mark.one_version
     @pytest.mark.parametrize("name", configurations(TYPESCRIPT_ON_NEWEST_NODE))
