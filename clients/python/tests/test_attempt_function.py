@@ -36,16 +36,14 @@ def test_retry_after(subject, database):
 @pytest.mark.parametrize("has_default", [False, True])
 def test_lease_is_renewed_on_the_engine_that_get_bind_chose(subject: Subject, has_default: bool) -> None:
     session = getattr(subject.connection, "sync_session", subject.connection)
-    chosen, other = [session.bind], create_engine("sqlite://")
-    session.get_bind = lambda *_, **__: chosen[-1]
+    primary, other = session.bind, create_engine("postgresql+psycopg://", creator=never)
+    session.get_bind = lambda *_, **__: primary if session.in_transaction() else other
     session.bind = other if has_default else None
     lease_end = partial(subject.select, "SELECT lease_until FROM idempotency.find_attempt(%s, 'charge:v1', 'k')")
 
     def call(_: package.Attempt) -> None:
-        chosen.append(other)  # As for a read on a replica.
         first = lease_end()
         subject.until(lambda: lease_end() > first)
-        chosen.pop()
 
     assert subject.attempt(call, lease=0.3).state == "completed"
 

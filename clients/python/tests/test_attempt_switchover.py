@@ -56,11 +56,11 @@ def test_probe_accepts_a_session_that_can_write_only_after_its_hook(worker, logg
 
 
 @on(SESSION)
-def test_probe_accepts_a_session_that_uses_a_replica_outside_its_transactions(worker):
+def test_session_that_uses_a_replica_outside_its_transactions(worker, outage):
     session, primary = worker.connection, worker.connection.bind
     replica = sqlalchemy.create_engine(primary.url, connect_args={"options": READ_ONLY}, poolclass=sqlalchemy.NullPool)
     session.get_bind = lambda *_, **__: primary if session.in_transaction() else replica
-    assert_stored(worker, "record", book(worker, "record", lambda: None))
+    assert_stored(worker, "record", book(worker, "record", outage.begin_read_only))
 
 
 @on("django", "sqlalchemy checked session psycopg", "async sqlalchemy checked scoped session asyncpg")

@@ -182,6 +182,8 @@ class Run:
             if autocommits:
                 return await self.send(call)
             async with self._transaction():
+                if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
+                    database.note_engine()
                 row = await resolved(database.call(call))
             return cast(Row, row)
         except Exception as error:

@@ -11,7 +11,6 @@ from contextlib import (
     closing,
     contextmanager,
 )
-from functools import cached_property
 from typing import Any, Self, cast
 
 from .._support.private_names import in_psycopg_block, in_sqlalchemy_block, is_block_of_test
@@ -288,13 +287,12 @@ class _SqlAlchemyBase(_Base):
     def bind(self) -> Any:
         return self.connection.get_bind() if hasattr(self.connection, "get_bind") else self.connection
 
-    @cached_property
-    def engine(self) -> Any:
-        """The synchronous engine at the start of the call. A custom get_bind() may choose another one later."""
-        return SqlAlchemy(self.synchronous()).bind().engine
+    def note_engine(self) -> None:
+        """Keeps the transaction's synchronous engine. Outside a transaction, get_bind() may choose a replica."""
+        self.engine = SqlAlchemy(self.synchronous()).bind().engine
 
     def is_postgresql(self) -> bool:
-        return is_postgresql_dialect(self.engine.dialect)
+        return is_postgresql_dialect(self.bind().dialect)
 
     def placeholder(self) -> Placeholder:
         return "$n" if self.bind().dialect.paramstyle == "numeric_dollar" else "%s"

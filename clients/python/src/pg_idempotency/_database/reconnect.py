@@ -15,7 +15,7 @@ _TOO_MANY_CONNECTIONS = "53300"
 _PROBE = "/*NO LOAD BALANCE*/ SHOW transaction_read_only"
 _SERVER_MODE = (
     "/*NO LOAD BALANCE*/ SELECT pg_catalog.current_setting('in_hot_standby'), reset_val "
-    "FROM pg_catalog.pg_settings WHERE name = 'default_transaction_read_only'"
+    "FROM pg_catalog.pg_show_all_settings() WHERE name = 'default_transaction_read_only'"
 )
 
 
@@ -108,8 +108,9 @@ class Reconnector:
 
     async def _replace_read_only_connections(self) -> None:
         """A pool considers them healthy, and would keep them after the address leads to the new primary."""
-        if not isinstance(self._database, Django):
-            await self._run_sync(_invalidate_sqlalchemy)
+        if isinstance(self._database, SqlAlchemy | AsyncSqlAlchemy):
+            await self._run_sync(_invalidate_bound_connection)
+            invalidate_pool(self._database.engine.pool)
         elif hasattr(self.django_pool, "drain"):  # psycopg_pool 3.3 has added it.
             self.django_pool.drain()
         elif raw := self._database.connection.connection:
@@ -120,11 +121,10 @@ class Reconnector:
         return await target.run_sync(function) if isinstance(self._database, AsyncSqlAlchemy) else function(target)
 
 
-def _invalidate_sqlalchemy(target: Any) -> None:
+def _invalidate_bound_connection(target: Any) -> None:
     bind = SqlAlchemy(target).bind()
     if bind is not bind.engine:
         bind.invalidate()
-    invalidate_pool(bind.engine.pool)
 
 
 def _probe_sqlalchemy(target: Any) -> Any:
