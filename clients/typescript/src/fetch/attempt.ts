@@ -7,6 +7,10 @@ import { relay, substitute } from '../web/attempt.js';
 import { webFingerprint } from '../web/request.js';
 import { toResponse } from '../web/response.js';
 
+const SHORT_BODY =
+  'a response body is shorter than its Content-Length, and was stored because the server may have compressed it; ' +
+  'correct that header, or make the stream fail if the body is incomplete';
+
 /** Wraps a handler so that it runs only after the key is claimed, and records what it returns or throws. */
 export function inAttempt<R extends Request, Rest extends unknown[]>(
   handler: (request: R, ...rest: Rest) => Response | Promise<Response>,
@@ -25,11 +29,13 @@ export function inAttempt<R extends Request, Rest extends unknown[]>(
     const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
     if (typeof admission === 'string') return handler(request, ...rest);
     if (!(admission instanceof Claim)) return toResponse(admission);
+    const acceptsCompression = /gzip|deflate|br|zstd/.test(exchange.header('accept-encoding') ?? '');
+    const onDoubt = acceptsCompression ? () => route.warnOnce(exchange, SHORT_BODY) : undefined;
     try {
-      return await relay(admission, await handler(request, ...rest), request.signal);
+      return await relay(admission, await handler(request, ...rest), request.signal, onDoubt);
     } catch (error) {
       // React Router responds by throwing. What a framework makes of any other error is not visible here.
-      if (error instanceof Response) throw await relay(admission, error, request.signal);
+      if (error instanceof Response) throw await relay(admission, error, request.signal, onDoubt);
       const replacement = await substitute(admission, { status: raisedStatus(error) });
       await admission.finish(NO_RESPONSE, /* hasStopped */ true);
       if (!replacement) throw error;

@@ -6,7 +6,12 @@ import { inNextTurn, within } from '../support/timers.js';
 import { ignore } from '../support/warnings.js';
 import { toResponse } from './response.js';
 
-const ifComplete = (response: Captured, size: number) => (seemsTruncated(response, size) ? NO_RESPONSE : response);
+/** Without `onDoubt`, a body that ends before its length counts as no response. With it, the body is stored. */
+function ifComplete(response: Captured, size: number, onDoubt?: () => void): Captured | string {
+  if (!seemsTruncated(response, size)) return response;
+  onDoubt?.();
+  return onDoubt ? response : NO_RESPONSE;
+}
 
 /** Applies `Claim.substitute` to a response, or to the status of an error. */
 export async function substitute(
@@ -24,9 +29,15 @@ export async function substitute(
 
 /**
  * Returns the response to send in place of `response`. A body that is already complete is recorded first, so that a test
- * client need not read it. `disconnected` is the request's signal.
+ * client need not read it. `disconnected` is the request's signal. Pass `onDoubt` if the host may still compress the
+ * body, which would correct a wrong Content-Length.
  */
-export async function relay(claim: Claim, response: Response, disconnected: AbortSignal): Promise<Response> {
+export async function relay(
+  claim: Claim,
+  response: Response,
+  disconnected: AbortSignal,
+  onDoubt?: () => void,
+): Promise<Response> {
   const { status, statusText, headers, body } = response;
   const replacement = await substitute(claim, { status, headers, body });
   if (replacement) return replacement;
@@ -39,7 +50,7 @@ export async function relay(claim: Claim, response: Response, disconnected: Abor
     );
     return response;
   }
-  const pump = new Pump(claim, response, body.getReader(), disconnected);
+  const pump = new Pump(claim, response, body.getReader(), disconnected, onDoubt);
   await within(GRACE_MS, pump.stalled);
   const whole = await pump.whole;
   if (whole) return toResponse({ status, statusMessage: statusText, headers: [...headers], body: whole });
@@ -68,6 +79,7 @@ class Pump {
     private readonly response: Response,
     private readonly reader: ReadableStreamDefaultReader<Uint8Array>,
     disconnected: AbortSignal,
+    private readonly onDoubt?: () => void,
   ) {
     this.copy = new BodyCopy(claim.maxResponseBytes);
     this.stalled = new Promise((resolve) => (this.onStall = resolve));
@@ -113,7 +125,9 @@ class Pump {
       return this.output.error(error);
     }
     const { body } = copy;
-    this.whole = claim.finish(ifComplete({ ...head, body }, copy.size), /* hasStopped */ true).then(() => body);
+    this.whole = claim
+      .finish(ifComplete({ ...head, body }, copy.size, this.onDoubt), /* hasStopped */ true)
+      .then(() => body);
     this.onStall();
     await this.whole;
     for (const chunk of held) this.send(chunk);

@@ -49,6 +49,13 @@ for (const [name, serve] of Object.entries(SERVERS)) {
   });
 }
 
+test('fetch: a short body that its host may compress is stored, with a warning', async () => {
+  const { send, state, logged } = route(() => new Response('done', { headers: HEADERS }));
+  await send({ 'idempotency-key': 'k', 'accept-encoding': 'gzip' });
+  assert.equal(await state(), 'completed');
+  assert.match(logged[0].message, /shorter than its Content-Length/);
+});
+
 test('a forwarded response of fetch is replayed, although it has the length of the encoded body', async (t) => {
   const app = express().use((req, res) => res.set('content-encoding', 'gzip').send(gzipSync('done')));
   const upstream = app.listen(0, '127.0.0.1');
