@@ -141,3 +141,8 @@ def test_unknown_mailbox_is_refused(job: Job, mailbox: Mailbox, response: str) -
 def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) in ("ValueError", "Error")
     assert not mailbox.accepted
+
+
+def test_address_as_display_name_is_one_recipient(deliver: Deliver, mailbox: Mailbox) -> None:
+    assert deliver(uuid.uuid4().hex, MAIL | {"to": "ada@example.com <ada@example.com>"}) == "completed"
+    assert len(mailbox.accepted) == 1
