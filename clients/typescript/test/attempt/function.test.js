@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { inspect } from 'node:util';
 import pg from 'pg';
 import { attempt } from 'pg-idempotency';
-import { admin, connection, count, insert, newPool, select } from '../support/database.js';
+import { admin, connection, count, insert, select } from '../support/database.js';
 import { gate, pool } from './support.js';
 
 const CHARGE = { charge: 'ch_secret' };
