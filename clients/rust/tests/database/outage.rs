@@ -42,7 +42,7 @@ async fn until_waiting(log: &Log) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), logged).await.expect("the wait was not logged");
+    assert!(tokio::time::timeout(Duration::from_secs(60), logged).await.is_ok(), "the wait was not logged");
 }
 
 fn provider(outcome: &str) -> Result<Completion<String>, Failure> {
