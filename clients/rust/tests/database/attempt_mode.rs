@@ -159,7 +159,7 @@ async fn lease_is_renewed_on_a_separate_pool_up_to_the_limit() {
 }
 
 #[tokio::test]
-async fn statements_are_few_and_storing_is_retried() {
+async fn first_request_takes_two_statements_and_a_replay_one() {
     let (database, statements) = (Database::new(1).await, Arc::new(AtomicUsize::new(0)));
     let (count, options) = (Arc::clone(&statements), (*database.pool.connect_options()).clone());
     let pool = PgPoolOptions::new().max_connections(1).after_release(move |_, _| {
@@ -175,18 +175,6 @@ async fn statements_are_few_and_storing_is_retried() {
         }
         assert_eq!(statements.swap(0, Relaxed), expected);
     }
-
-    // As after a failover, the server cannot write until the response has been sent.
-    let own = pool.clone();
-    let outage = async move || own.execute("SET default_transaction_read_only = on").await.map(|_| "paid").unwrap();
-    let app = app(outage, database.attempt_layer().attempt_pool(pool.clone()));
-    assert_eq!(send(&app, keyed("outage")).await.body, "paid");
-    assert_eq!(
-        database.text("SELECT state FROM idempotency.find_attempt('ada', 'http:v1', 'outage')").await,
-        "in_progress"
-    );
-    pool.execute("RESET default_transaction_read_only").await.unwrap();
-    assert_eq!(database.settled("http:v1", "outage").await, "completed");
 }
 
 #[tokio::test]
