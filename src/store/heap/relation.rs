@@ -150,10 +150,10 @@ impl Pair {
     }
 }
 
-/// An open table with its attribute numbers.
+/// An open table with its attribute numbers. Writes trust those numbers, so no code outside `heap` may replace them.
 pub struct OpenTable<'s> {
-    pub handle: Handle,
-    pub columns: &'s ColumnNumbers,
+    pub(super) handle: Handle,
+    pub(super) columns: &'s ColumnNumbers,
 }
 
 /// The result of an index lookup.
