@@ -137,12 +137,16 @@ def test_unknown_mailbox_is_refused(job: Job, mailbox: Mailbox, response: str) -
     assert (job(), mailbox.accepted) == ("refused", [])
 
 
-@pytest.mark.parametrize("to", ["", "ada@example.com, bob@example.com", "ada@example.com; bob@example.com"])
+OTHERS = "bob@example.com", "nada@example.com", "ada@example.com.test"
+
+
+@pytest.mark.parametrize("to", ["", *(f"ada@example.com{mark} {other}" for mark in ",;" for other in OTHERS)])
 def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) in ("ValueError", "Error")
     assert not mailbox.accepted
 
 
-def test_address_as_display_name_is_one_recipient(deliver: Deliver, mailbox: Mailbox) -> None:
-    assert deliver(uuid.uuid4().hex, MAIL | {"to": "ada@example.com <ada@example.com>"}) == "completed"
+@pytest.mark.parametrize("to", ["Ada@example.com <ada@example.com>", "ada@example.com [ada@example.com]"])
+def test_repeated_address_is_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
+    assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) == "completed"
     assert len(mailbox.accepted) == 1
