@@ -63,6 +63,23 @@ def test_session_that_uses_a_replica_outside_its_transactions(worker, outage):
     assert_stored(worker, "record", book(worker, "record", outage.begin_read_only))
 
 
+@on(SESSION)
+def test_session_that_stays_on_a_replica_until_record_writes(worker):
+    session, chosen, events = worker.connection, [worker.connection.bind], []
+    settings = {"connect_args": {"options": READ_ONLY}, "poolclass": sqlalchemy.NullPool}
+    session.get_bind = lambda *_, **__: chosen[-1]
+
+    def call():
+        chosen.append(sqlalchemy.create_engine(session.bind.url, **settings))
+        sqlalchemy.event.listen(session, "after_commit", lambda _: events.append("commit"), once=True)
+
+    def record(*_):
+        chosen.pop()
+        events.append("record")
+
+    assert (book(worker, "record", call, record=record), events) == (BOOKED, ["record", "commit"])
+
+
 @on("django", "sqlalchemy checked session psycopg", "async sqlalchemy checked scoped session asyncpg")
 def test_claim_does_not_keep_a_read_only_connection(worker, outage):
     outage.begin_read_only()

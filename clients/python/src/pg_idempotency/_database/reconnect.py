@@ -3,6 +3,7 @@
 import selectors
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Any
 
 from .._support.blocking import resolved
@@ -81,7 +82,10 @@ class Reconnector:
     async def probe(self) -> None:
         """Raises an error if the next transaction would begin on a lost or read-only connection."""
         database = self._database
-        row = database.execute(_PROBE) if isinstance(database, Django) else await self._run_sync(_probe_sqlalchemy)
+        if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
+            row = await self._run_sync(partial(_probe_sqlalchemy, engine_of_claim=database.engine))
+        else:
+            row = database.execute(_PROBE)
         if row[0] == "on":
             raise _ReadOnlyError("the database is read-only")
 
@@ -127,14 +131,22 @@ def _invalidate_bound_connection(target: Any) -> None:
         bind.invalidate()
 
 
-def _probe_sqlalchemy(target: Any) -> Any:
-    # A transaction of the session itself would fire its events and expire its objects.
-    bind = (database := SqlAlchemy(target)).bind()
+def _probe_bind(bind: Any) -> tuple[Any, Any]:
+    """Returns the probe's row, and the server's mode if the connection is read-only."""
     with bind.connect() if bind is bind.engine else nullcontext(bind) as connection:
         with connection.begin():  # If the statement itself reconnected, any exception would become a StatementError.
-            if (row := connection.exec_driver_sql(_PROBE).one())[0] != "on":
-                return row
-            server = connection.exec_driver_sql(_SERVER_MODE).one()
+            row = connection.exec_driver_sql(_PROBE).one()
+            return row, connection.exec_driver_sql(_SERVER_MODE).one() if row[0] == "on" else None
+
+
+def _probe_sqlalchemy(target: Any, engine_of_claim: Any) -> Any:
+    # A transaction of the session itself comes last, because it fires the session's events and expires its objects.
+    bind = (database := SqlAlchemy(target)).bind()
+    row, server = _probe_bind(bind)
+    if server and bind.engine.pool is not engine_of_claim.pool:  # get_bind() has chosen a replica.
+        row, server = _probe_bind(bind := engine_of_claim)
+    if not server:
+        return row
     with target.begin():  # The session's hooks or its get_bind() may make its transactions writable.
         # The same pool may now provide a connection to another server, which would prove nothing about the first one.
         is_other_server = database.bind() is bind and database.execute(_SERVER_MODE) != server
