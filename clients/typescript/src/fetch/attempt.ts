@@ -3,13 +3,9 @@ import { Claim, NO_RESPONSE } from '../attempt/claim.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { raisedStatus } from '../http/thrown.js';
-import { relay, substitute } from '../web/attempt.js';
+import { doubtOf, relay, substitute } from '../web/attempt.js';
 import { webFingerprint } from '../web/request.js';
 import { toResponse } from '../web/response.js';
-
-const SHORT_BODY =
-  'a response body is shorter than its Content-Length, and was stored because the server may have compressed it; ' +
-  'correct that header, or make the stream fail if the body is incomplete';
 
 /** Wraps a handler so that it runs only after the key is claimed, and records what it returns or throws. */
 export function inAttempt<R extends Request, Rest extends unknown[]>(
@@ -29,8 +25,7 @@ export function inAttempt<R extends Request, Rest extends unknown[]>(
     const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
     if (typeof admission === 'string') return handler(request, ...rest);
     if (!(admission instanceof Claim)) return toResponse(admission);
-    const acceptsCompression = /gzip|deflate|br|zstd/.test(exchange.header('accept-encoding') ?? '');
-    const onDoubt = acceptsCompression ? () => route.warnOnce(exchange, SHORT_BODY) : undefined;
+    const onDoubt = doubtOf(route, exchange);
     try {
       return await relay(admission, await handler(request, ...rest), request.signal, onDoubt);
     } catch (error) {

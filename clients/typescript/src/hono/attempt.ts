@@ -5,7 +5,7 @@ import { Replacement } from '../attempt/headers.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { ignore } from '../support/warnings.js';
-import { relay, substitute } from '../web/attempt.js';
+import { doubtOf, relay, substitute } from '../web/attempt.js';
 import { toResponse } from '../web/response.js';
 import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
 import { patternOf } from './routes.js';
@@ -15,12 +15,16 @@ const INSTALL = 'add app.use(captureResponse) before all other middleware';
 /** Hono does not export its version. Release 4 removed `c.runtime`. */
 const isHono3 = (c: Context) => 'runtime' in c;
 
+/** Hono's server for Node does not compress, unless a host's middleware has wrapped `write`. Another server may. */
+const hostMayCompress = ({ env }: Context) => !env?.outgoing || Object.hasOwn(env.outgoing, 'write');
+
 /** What a route passes to `captureResponse`. */
 class Capture {
   replacement?: Replacement;
   /** Set while the handler runs. */
   running?: Promise<void>;
   hasResponded?: true;
+  onDoubt?: () => void;
   // Logging the context must not show the claim's options, which can include a secret.
   #claim?: Claim;
 
@@ -50,9 +54,9 @@ export const captureResponse: MiddlewareHandler = async (c: Captured, next) => {
   } finally {
     capture.hasResponded = true;
   }
-  const { replacement, claim, running } = capture;
+  const { replacement, claim, running, onDoubt } = capture;
   if (replacement) setResponse(c, toResponse(replacement.merge([...c.res.headers])));
-  else if (claim && !running && c.finalized) setResponse(c, await relay(claim, c.res, c.req.raw.signal));
+  else if (claim && !running && c.finalized) setResponse(c, await relay(claim, c.res, c.req.raw.signal, onDoubt));
   else {
     const instead = claim && c.finalized && (await substitute(claim, c.res));
     if (instead) setResponse(c, instead);
@@ -87,6 +91,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       if (admission instanceof Claim) await admission.skip();
     } else if (admission instanceof Claim) {
       capture!.claim = admission;
+      if (hostMayCompress(c)) capture!.onDoubt = doubtOf(route, exchange);
       const handled = next().finally(() => (capture!.running = undefined));
       capture!.running = handled.catch(ignore);
       await handled;

@@ -1,10 +1,21 @@
 // Copies a Fetch API response while it is sent, and holds back its end until the outcome is recorded.
 import { BodyCopy } from '../attempt/body-copy.js';
 import { type Captured, type Claim, GRACE_MS, NO_RESPONSE } from '../attempt/claim.js';
+import type { AttemptRoute, Exchange } from '../attempt/route.js';
 import { seemsTruncated } from '../http/response.js';
 import { inNextTurn, within } from '../support/timers.js';
 import { ignore } from '../support/warnings.js';
 import { toResponse } from './response.js';
+
+const SHORT_BODY =
+  'a response body is shorter than its Content-Length, and was stored because the server may have compressed it; ' +
+  'correct that header, or make the stream fail if the body is incomplete';
+
+/** Returns the `onDoubt` of `relay` if the request accepts compression. */
+export function doubtOf<R extends object>(route: AttemptRoute<R>, exchange: Exchange<R>): (() => void) | undefined {
+  const acceptsCompression = /gzip|deflate|br|zstd/.test(exchange.header('accept-encoding') ?? '');
+  return acceptsCompression ? () => route.warnOnce(exchange, SHORT_BODY) : undefined;
+}
 
 /** Without `onDoubt`, a body that ends before its length counts as no response. With it, the body is stored. */
 function ifComplete(response: Captured, size: number, onDoubt?: () => void): Captured | string {
@@ -45,7 +56,7 @@ export async function relay(
   const isUnreadable = body?.locked || headers.has('x-hono-already-sent');
   if (!body || isUnreadable) {
     await claim.finish(
-      isUnreadable ? NO_RESPONSE : ifComplete({ status, headers: [...headers], body: Buffer.alloc(0) }, 0),
+      isUnreadable ? NO_RESPONSE : ifComplete({ status, headers: [...headers], body: Buffer.alloc(0) }, 0, onDoubt),
       !isUnreadable,
     );
     return response;
