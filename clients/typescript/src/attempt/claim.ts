@@ -255,8 +255,7 @@ export class Claim {
     if (typeof outcome === 'string' || this.isNotPerformed || this.rejection) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
     if (ruleFor(status).attempt === 'unsettled') return () => this.giveUp(note, mayRepeat);
-    // It rejects only if the application's log function fails.
-    if (body && (await isFailure(this.options, { status, headers, body }, this.log).catch(() => true))) {
+    if (body && (await isFailure(this.options, { status, headers, body }, this.log))) {
       return () => this.giveUp(`${note}, reported as a failure`, mayRepeat);
     }
     this.knownOutcome = 'completed';
@@ -323,7 +322,6 @@ export class Claim {
       };
       void retry(ending, mayRetry, backoff(end, this.lease.intervalMs), { keepsProcessAlive: false })
         .catch((error: unknown) => void log(notRecorded(error)))
-        .catch(() => undefined) // The application's log function has failed.
         .then((result) => {
           void this.lease.stop();
           onEnd(result);

@@ -15,7 +15,7 @@ import { finalUnknown, problem } from '../http/problem.js';
 import type { HeaderList, HttpResponse } from '../http/response.js';
 import { type Incoming, Route } from '../http/route.js';
 import { withEntry } from '../support/troubleshooting.js';
-import { ignore } from '../support/warnings.js';
+import { ignore, infallible } from '../support/warnings.js';
 import { Claim } from './claim.js';
 import { Connections } from './connections.js';
 
@@ -34,7 +34,8 @@ export type Admission = 'unprotected' | 'responded' | Claim | HttpResponse;
 const MAX_POLL_MS = 250;
 const REPEATABLE_DEFAULT = withEntry(
   `the operation ${DEFAULT_OPERATION}, which routes share, is repeatable, so a retry could repeat any handler's writes; ` +
-    'remove repeatable from its contract, and give each route that may run again its own operation option',
+    'remove repeatable from its contract; ' +
+    'a route that may run again needs its own operation, to which you must first move its keys',
   'an-attempt-cannot-start',
 );
 
@@ -105,7 +106,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
       const isLast = performance.now() >= end || exchange.hasResponded();
       // The process is about to exit, and the handler's queries would fail, which would leave the key unknown.
       if (this.#connections.isEnding) throw new UnavailableError('the pool has ended, so the handler was not started');
-      const claim = new Claim(this.options, this.#connections, key, report, this.logOf(exchange));
+      const claim = new Claim(this.options, this.#connections, key, report, infallible(this.logOf(exchange)));
       try {
         const row = await claim.begin(request);
         if (row.state !== 'in_progress' || isLast) return [claim, row];

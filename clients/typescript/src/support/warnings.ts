@@ -3,10 +3,21 @@ export type Log = (error: unknown) => void;
 
 export const ignore = (): void => {};
 
+/** Falls back to a process warning if `log` throws, because a key's state must not depend on the log. */
+export function infallible(log: Log): Log {
+  return (error) => {
+    try {
+      log(error);
+    } catch {
+      warn(error instanceof Error ? error.message : 'the function log has thrown an error');
+    }
+  };
+}
+
 /** Passes a warning to `log`, or emits it as a process warning, which Node prints even if the framework's log is off. */
 export function warn(message: string, log?: Log, options?: ErrorOptions): void {
   const warning = Object.assign(new Error(message, options), { name: 'IdempotencyWarning' });
-  if (log) log(warning);
+  if (log) infallible(log)(warning);
   else process.emitWarning(warning);
 }
 
@@ -24,7 +35,7 @@ export function warnOnce(message: string, log?: Log): void {
 const quote = (value: unknown): string =>
   JSON.stringify(String(value)).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`);
 
-/** Logs one line that names a key. Never throws, because the key's state must not depend on the log. */
+/** Logs one line that names a key. */
 export function warnOfKey(
   problem: string,
   { operation, scope, key }: { operation: string; scope: string; key: string },
@@ -35,10 +46,5 @@ export function warnOfKey(
   const fields = Object.entries({ operation, scope, key, ...details }).map(
     ([name, value]) => `${name}=${quote(value)}`,
   );
-  const message = `${problem}: ${fields.join(' ')}`;
-  try {
-    warn(message, log, cause === undefined ? undefined : { cause });
-  } catch {
-    warn(message);
-  }
+  warn(`${problem}: ${fields.join(' ')}`, log, cause === undefined ? undefined : { cause });
 }

@@ -100,7 +100,9 @@ for (const call of ['begin_attempt', 'complete_attempt']) {
 test('a response that cannot be stored is sent, and stored when the database returns', async () => {
   let isDown = false;
   const failing = intercepting((text, run, client) => (isDown && text.includes('complete') ? cut(client) : run()));
-  const { send, reaches, renews, logged } = route(() => ((isDown = true), created()), { pool: failing, leaseMs: 300 });
+  const logged = [];
+  const log = (error) => assert(!logged.push(error)); // A log that throws changes nothing.
+  const { send, reaches, renews } = route(() => ((isDown = true), created()), { pool: failing, leaseMs: 300, log });
   assert.equal((await send()).body, 'done');
   assert.match(logged[0].message, /could not be recorded/);
   await renews();
@@ -196,7 +198,9 @@ test('the default operation is never repeated', async (t) => {
     [(await send()).reason, (await send()).reason, attempts.length],
     ['configuration', 'configuration', 1],
   );
-  assert.match(logged[0].message, /operation/);
+  assert.match(logged.join(), /remove repeatable.*move its keys/);
+  await configure('http:v1', { repeatable: false });
+  assert.deepEqual([(await send()).reason, attempts.length], ['outcome_unknown', 1]);
 });
 
 test('an operator reconciles an unknown attempt', async () => {
