@@ -49,7 +49,8 @@ groups:
         annotations:
           summary: An attempt has needed attention for 15 minutes
           description: >-
-            Find it in idempotency_attention. Ask the provider for the outcome, then edit and run next_statement.
+            Read the recovery job's log, or follow docs/recovery.md#reconcile-by-hand.
+            A verdict alone does not update your tables, such as a payment's row.
 
       - alert: IdempotencyTransactionPrepared
         expr: sql_idempotency_attention{kind="prepared"} > 300
@@ -59,6 +60,7 @@ groups:
           summary: A prepared transaction has held keys for 5 minutes
           description: >-
             Calls with these keys wait. Ask the transaction manager whether to commit the transaction or roll it back.
+            On Citus, never end it by hand.
 
       - alert: IdempotencyPurgeSlow
         expr: sql_idempotency_metrics{metric="expired_age_seconds"} > 172800
@@ -76,7 +78,9 @@ groups:
           severity: ticket
         annotations:
           summary: An operation without a retention has more than 1,000,000 records
-          description: Its records are never purged. Set a retention with configure_operation().
+          description: >-
+            Its records are never purged. Unless that is intended, set a retention with configure_operation().
+            It must outlast every retry, because a purged key can run again.
 
       - alert: IdempotencyRetryLate
         expr: |

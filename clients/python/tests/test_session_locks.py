@@ -75,6 +75,18 @@ def test_one_warning_per_process(serve, logged, held, sql, warnings):
     assert (send(new_key()).status_code, len(logged(REMEDY))) == (200, warnings)
 
 
+@pytest.mark.parametrize("headers", [dict, new_key])
+def test_advised_lock_lasts_until_the_write(serve_view, held, headers):
+    def view(request):
+        with transaction.atomic():
+            execute(f"SELECT {REMEDY}(12)")
+            django_support.add("a")
+            assert held() == [12]
+        return HttpResponse()
+
+    assert (serve_view(view)(headers()).status_code, held()) == (200, [])
+
+
 FAILURES = {
     "sql": lambda: execute("SELECT 1 / 0"),
     "orm": lambda: django_support.add(None),

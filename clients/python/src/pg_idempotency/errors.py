@@ -68,7 +68,7 @@ class InProgressError(IdempotencyError):
 
 
 class StaleAttemptError(IdempotencyError):
-    """Another worker has taken over the attempt."""
+    """Another worker has taken over. Or a failover has lost the attempt, and a retry would call the provider again."""
 
     reason, http_status = "idempotency_stale_attempt", 409
 
@@ -146,7 +146,10 @@ class NotAcceptableError(IdempotencyError):
 
 
 class ResponseNotStoredError(IdempotencyError):
-    """The response could not be stored, and its transaction was rolled back. A provider's call is not undone."""
+    """The response could not be stored. In transaction mode, the work was rolled back.
+
+    In `attempt`, the provider may have acted, and `record` may have committed unconfirmed. Retry with the same key.
+    """
 
     reason = "idempotency_response_not_stored"
 

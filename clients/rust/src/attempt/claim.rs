@@ -102,7 +102,8 @@ async fn reject_if_repeatable(owner: &Owner) -> Result<(), Error> {
             owner.running.warn(NOT_STARTED);
             Err(Mistake::ATTEMPT.error(&format!(
                 "the contract of {DEFAULT_OPERATION} is repeatable, so every route in attempt mode could run twice; \
-                 turn that off, and set operation on the routes that can run again"
+                 turn that off; a route that can run again needs its own operation, to which you must first move \
+                 its keys"
             )))
         }
     }

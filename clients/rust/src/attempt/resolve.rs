@@ -30,6 +30,10 @@ impl Resolution {
 /// `key` has the request's scope, the route's operation (by default `http:v1`), the client's key and the schema. `note`
 /// gives the reason, and is kept in the attempt's history. `database` is as for [`once`](crate::once).
 ///
+/// The verdict applies at once, even to a run that began after your check. So pass [`Resolution::RunAgain`] or a
+/// failure only if the handler has stopped, and the provider did nothing and can no longer act. An empty search result
+/// is no proof. To detect a later run, use the SQL function `reconcile_attempt` with `expected_token`.
+///
 /// # Errors
 ///
 /// [`Error::InvalidArgument`] if the status is not 200 to 599 or the body exceeds the contract's limit,
@@ -41,12 +45,9 @@ impl Resolution {
 /// use pg_idempotency::axum::{Resolution, resolve_attempt};
 /// use pg_idempotency::{Error, Key};
 ///
-/// async fn resolve(pool: &sqlx::PgPool, scope: &str, key: &str, charge: Option<String>) -> Result<(), Error> {
-///     let resolution = match charge {
-///         Some(id) => Resolution::respond((StatusCode::CREATED, Json(serde_json::json!({"charge": id})))),
-///         None => Resolution::RunAgain,
-///     };
-///     resolve_attempt(pool, Key::new(scope, "http:v1", key), resolution, "compared with the provider's list").await
+/// async fn resolve(pool: &sqlx::PgPool, scope: &str, key: &str, charge: &str) -> Result<(), Error> {
+///     let resolution = Resolution::respond((StatusCode::CREATED, Json(serde_json::json!({"charge": charge}))));
+///     resolve_attempt(pool, Key::new(scope, "http:v1", key), resolution, "found at the provider").await
 /// }
 /// ```
 pub fn resolve_attempt<'a, 'c: 'a>(

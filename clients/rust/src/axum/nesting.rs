@@ -30,7 +30,7 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -
         ["exempt"] => EXEMPT.into(),
         _ => format!(
             "the route's layer runs inside another layer, and only one of them can set {}; exempt the route from the \
-             outer layer, or give both the same options",
+             outer layer",
             names.join(", ")
         ),
     };

@@ -56,5 +56,5 @@ pub(crate) fn scope_setting(name: &str) -> Result<(), Error> {
 }
 
 pub(crate) fn fingerprint_secret(secret: &[u8]) -> Result<(), Error> {
-    require(!secret.is_empty(), "fingerprint_secret is empty; pass at least 32 random bytes, or omit the option")
+    require(!secret.is_empty(), "fingerprint_secret is empty; check its environment variable")
 }

@@ -109,7 +109,7 @@ reasons! {
     NotAcceptable = "not_acceptable", 406;
     /// Another transaction or attempt holds the key. Retry later with the same key.
     InProgress = "in_progress", 409;
-    /// Another worker has taken over the attempt.
+    /// Another worker has taken over. Or a failover has lost the attempt, and a retry would call the provider again.
     StaleAttempt = "stale_attempt", 409;
     /// The provider may have performed an earlier attempt. Unless the contract waives it, an operator must reconcile it.
     OutcomeUnknown = "outcome_unknown", 409;

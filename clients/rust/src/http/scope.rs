@@ -33,7 +33,8 @@ impl Scope {
             return Err(Mistake::SCOPE.error(
                 "the scope function must return an integer, a UUID or a string of 1 to 255 bytes; authenticate before \
                  the Tx extractor runs (in attempt mode, in middleware outside the layer, such as \
-                 middleware::from_extractor), or return Scope::UNPROTECTED for a guest",
+                 middleware::from_extractor); return Scope::UNPROTECTED only for a guest, and respond with 401 if a \
+                 login has expired",
             ));
         }
         Ok(self.0)

@@ -117,7 +117,8 @@ pub(crate) async fn check_status(
 pub(crate) async fn replay(row: PgRow, request: &HeaderMap, limit: usize) -> Result<Response, Error> {
     let (mut headers, body) = row.try_get::<Option<&str>, _>("response")?.and_then(parse).ok_or_else(|| {
         Mistake::NOT_STORED.error(
-            "the stored response cannot be replayed; the operation must have keep_response = 'whole', and a response \
+            "the request has run, but the stored response cannot be replayed; for later requests, first turn off \
+             store_body where bodies are secret, and then set keep_response = 'whole'; a response \
              with two of the members version, headers and body must have the format of the HTTP adapters",
         )
     })?;

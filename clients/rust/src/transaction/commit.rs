@@ -21,13 +21,14 @@ use crate::http::{Commit, Config, Mode, Observer, RequestOutcome, Rollback, Unus
 
 const LOG: &str = "pg_idempotency::axum::transaction::exchange";
 const UNUSED: &str = "a request with an idempotency key succeeded without using Tx, so a retry can repeat its effect; \
-    take Tx in the handler and run its queries on it, use Mode::Attempt, or set unused_transaction";
+    take Tx in the handler and run its queries on it, or use Mode::Attempt; set unused_transaction to Ignore \
+    only if the handler is harmless to run twice";
 const CLIENT_ERROR: &str = "a 4xx response committed its transaction, which may hold half of the work if it came from \
     `?`; set Mode::Transaction, and add Commit to the 4xx responses that must commit";
 const TRUNCATED: &str = "a response ended before its Content-Length, but its request commits, and retries get the \
     short body; correct that header, or fail the stream to roll back";
 const DETACHED: &str = "a task still held Tx when the handler returned, so its failure cannot roll back its writes; \
-    await the task in the handler, or use after_commit or Mode::Attempt with the pool";
+    await the task in the handler, or use Mode::Attempt with the pool; use after_commit only for work that may be lost";
 
 /// One request. Dropping it rolls back the transaction.
 pub(crate) struct Exchange {

@@ -44,6 +44,10 @@ const RULES: Rules<ResolveOptions> = {
  * Reconciles an unknown attempt, by recording an operator's verdict. The role needs `operate` access. Commits, unless a
  * transaction is already open.
  *
+ * The verdict applies at once, even to a run that began after your check. So pass `RUN_AGAIN` or a failure only if the
+ * handler has stopped, and the provider did nothing and can no longer act. An empty search result is no proof. To
+ * detect a later run, use the SQL function `reconcile_attempt` with `expected_token`.
+ *
  * Throws `InvalidArgumentError` for a response that could not be replayed, and `WrongStateError` if the attempt is
  * in progress or finished, or if no attempt has this scope, operation and key.
  */

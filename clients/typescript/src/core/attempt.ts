@@ -91,7 +91,7 @@ const LAST_TRY_MS = 250;
  *
  * Throws `InTransactionError`, `InProgressError`, `OutcomeUnknownError` or `RequestMismatchError` without calling `fn`.
  * Throws `ResponseNotStoredError` if the result is not JSON or the database is unreachable, and `StaleAttemptError` if
- * another worker has taken over. Both have the result in `response`.
+ * another worker has taken over or a failover has lost the attempt. Both have the result in `response`.
  *
  * If the contract has `reconcile: false`, an unknown outcome still throws `OutcomeUnknownError`, until the purge removes
  * the key. A repeated run's refusal is stored with either setting.

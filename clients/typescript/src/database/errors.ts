@@ -43,7 +43,7 @@ export class InProgressError extends IdempotencyError {
   readonly retryAfterMs?: number;
 }
 
-/** Another worker has taken over the attempt. */
+/** Another worker has taken over. Or a failover has lost the attempt, and a retry would call the provider again. */
 export class StaleAttemptError extends IdempotencyError {
   override readonly reason = 'idempotency_stale_attempt';
   override readonly httpStatus = 409;
@@ -117,7 +117,10 @@ export class NotAcceptableError extends IdempotencyError {
   override readonly httpStatus = 406;
 }
 
-/** The response could not be stored. Work in the database was rolled back, but a provider may have been called. */
+/**
+ * The response could not be stored. In transaction mode, the work was rolled back.
+ * In `attempt`, the provider may have acted, and `record` may have committed unconfirmed. Retry with the same key.
+ */
 export class ResponseNotStoredError extends IdempotencyError {
   override readonly reason = 'idempotency_response_not_stored';
 }

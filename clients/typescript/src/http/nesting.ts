@@ -81,7 +81,7 @@ export const exemptionError = (routeName: string): Error =>
 
 const ignores = (names: string[]): string =>
   `the route's adapter runs inside another adapter, which would ignore its ${names.join(', ')}; ` +
-  'exempt the route from the outer adapter, or give both the same options';
+  'exempt the route from the outer adapter';
 
 export const TWO_CONNECTIONS = withEntry(
   "the route's adapter runs inside another adapter's transaction and cannot share it, so the request holds " +

@@ -235,7 +235,7 @@ export const OPERATION: Rule = {
 };
 export const SECRET: Rule = {
   ...when(
-    'a string or a Uint8Array, and not empty; check its environment variable, or omit the option',
+    'a string or a Uint8Array, and not empty; check its environment variable',
     (value) => (typeof value === 'string' || types.isUint8Array(value)) && value.length,
   ),
   unset: 'omitted',
@@ -326,7 +326,8 @@ export function scopeName<Request>(
   const name = isName ? String(scope) : '';
   if (name.trim() && !name.includes('\0') && Buffer.byteLength(name) <= MAX_SCOPE_BYTES) return name;
   throw setupError(
-    'scope must return a string of 1 to 255 bytes or an integer; authenticate first, or return UNPROTECTED for a guest',
+    'scope must return a string of 1 to 255 bytes or an integer; authenticate first; ' +
+      'return UNPROTECTED only for a guest, and respond with 401 if a login has expired',
     'a-scope-is-rejected',
   );
 }

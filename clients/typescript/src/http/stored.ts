@@ -82,7 +82,8 @@ export function toReplay(status: number, json: string | null): HttpResponse {
   }
   if (!response) {
     throw setupError(
-      "the stored response cannot be replayed; the operation must have keep_response = 'whole'",
+      'the request has run, but the stored response cannot be replayed; ' +
+        "for later requests, first turn off storeBody where bodies are secret, and then set keep_response = 'whole'",
       'a-response-is-not-stored',
     );
   }

@@ -32,7 +32,8 @@ const SHARED_QUEUES = withEntry(
 );
 const SESSION_LOCK = withEntry(
   "the handler took a session-level advisory lock in the request's transaction; if it unlocks before the " +
-    'request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead',
+    'request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead, ' +
+    'in one explicit transaction with the check and the write',
   'a-lock-ends-before-the-commit',
 );
 

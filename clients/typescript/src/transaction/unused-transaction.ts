@@ -8,7 +8,8 @@ import type { Run } from './run.js';
 const BYPASS = 'a-write-bypasses-the-transaction';
 const UNUSED =
   "the handler succeeded without using the request's transaction, so a retry can repeat its writes; " +
-  "run its queries on transactionOf(request) or the adapter's transactionalPool(), or set unusedTransaction: 'ignore'";
+  "run its queries on transactionOf(request) or the adapter's transactionalPool(); " +
+  "set unusedTransaction: 'ignore' only if the handler is harmless to run twice";
 const BYPASSED =
   "the handler wrote on another connection of the route's pool, so that write and the key can commit separately; " +
   "run it on transactionOf(request) or the adapter's transactionalPool(), " +

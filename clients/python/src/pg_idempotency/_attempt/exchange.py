@@ -347,7 +347,7 @@ async def _prepare(store: Store, lease: Lease, acquired: Row) -> bool:
         raise
     raise setup_error(
         f"the contract of {DEFAULT_OPERATION} is repeatable, which would run the handler of any route again; "
-        "give a route that can run again its own operation, and set repeatable only in that contract",
+        "turn that off; a route that can run again needs its own operation, to which you must first move its keys",
         "an-attempt-cannot-start",
     )
 

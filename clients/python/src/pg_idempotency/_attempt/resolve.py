@@ -36,6 +36,10 @@ def resolve_attempt(
     `note` gives the reason, for the attempt's history. The connection is synchronous, and its role needs `operate`
     access. Commits unless a transaction is open.
 
+    The verdict applies at once, even to a run that began after your check. So pass `RUN_AGAIN` or a failure only if the
+    handler has stopped, and the provider did nothing and can no longer act. An empty search result is no proof. To
+    detect a later run, use the SQL function `reconcile_attempt` with `expected_token`.
+
     Raises `InvalidArgumentError` if the response could not be replayed, and `WrongStateError` if the attempt is
     in progress or finished, or if no attempt has this scope, operation and key.
     """

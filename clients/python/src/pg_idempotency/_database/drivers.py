@@ -23,7 +23,10 @@ Values = tuple[str | None, ...]
 _NO_TRANSACTION = "commit=False needs a transaction, but the connection is in autocommit mode; begin one first"
 JOINED = "pg_idempotency.joined"
 """Session.info has this entry while the session's transactions are savepoints in that of a request."""
-_IN_BLOCK = "cannot commit inside a transaction block; call this outside the block, or pass commit=False"
+_IN_BLOCK = (
+    "cannot commit inside a transaction block; call this outside the block, or pass commit=False "
+    "and respond or acknowledge only after the block has committed"
+)
 
 
 class _Base(ABC):

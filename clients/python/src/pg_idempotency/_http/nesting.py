@@ -31,7 +31,7 @@ def check_nested(outer: Route, inner: Route, route_name: str, *, holds_key: bool
     essential = [name for name in names if name in ESSENTIAL or (name == "scope_setting" and needs_setting)]
     message = (
         f"{route_name}: the route's adapter runs inside another adapter, which would ignore its "
-        f"{', '.join(essential or names)}; exempt the route from the outer adapter, or give both the same options"
+        f"{', '.join(essential or names)}; exempt the route from the outer adapter"
     )
     if essential and holds_key:
         raise setup_error(message, "two-adapters-conflict")

@@ -66,7 +66,7 @@ ROUTE = {
     "store_body": _STRICT_FLAG,
     # None is also what os.environ.get() returns for a missing variable.
     "fingerprint_secret": Rule(
-        "non-empty bytes or valid Unicode text (check its environment variable, or omit the option for plain digests)",
+        "non-empty bytes or valid Unicode text (check its environment variable)",
         _is_secret,
     ),
     # The database's error for an invalid operation would reach the client as 400.

@@ -108,8 +108,8 @@ class Route:
         name = str(scope) if isinstance(scope, str | int | UUID) and not isinstance(scope, bool) else ""
         if not name.strip() or "\0" in name or len(name.encode()) > 255:
             raise setup_error(
-                "scope must return a string of 1 to 255 bytes without NUL, an integer or a UUID; "
-                "authenticate the request first, or return UNPROTECTED for an anonymous caller",
+                "scope must return a string of 1 to 255 bytes without NUL, an integer or a UUID; authenticate the "
+                "request first; return UNPROTECTED only for a guest, and respond with 401 if a login has expired",
                 "a-scope-is-rejected",
             )
         return Key(self.schema, name, self.operation, self._parse(sent), self.scope_setting)

@@ -87,8 +87,9 @@ class Response(NamedTuple):
         # A contract that does not keep the whole response leaves only its digest, or nothing.
         if is_damaged or members == {"sha256"} or (stored is None and text is None):
             raise setup_error(
-                "the stored response cannot be replayed; "
-                "the operation must have keep_response = 'whole', and the response must have version 1",
+                "the request has run, but the stored response cannot be replayed, because it was not kept "
+                "or does not have version 1; for later requests, first turn off store_body where bodies are secret, "
+                "and then set keep_response = 'whole'",
                 "a-response-is-not-stored",
             )
         content = b"" if status in WITHOUT_BODY else (text or json.dumps(stored)).encode()

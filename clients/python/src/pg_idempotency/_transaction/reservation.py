@@ -153,8 +153,8 @@ class Reservation(ABC):
         if is_success(status) and not self.raised:
             raise ResponseNotStoredError(
                 with_entry(
-                    "the handler reported success in an aborted transaction; catch database errors outside a savepoint "
-                    'block, or use mode="attempt"',
+                    "the handler reported success in an aborted transaction; run the failing statement in a savepoint "
+                    'block and catch its error outside that block, or use mode="attempt"',
                     "a-handler-cannot-run-in-the-transaction",
                 )
             )
@@ -237,7 +237,8 @@ class Reservation(ABC):
         """Applies the option `unused_transaction` to a handler that succeeded without an observed statement."""
         message = (
             f"{self.name}: the handler succeeded without using the request's transaction, so a retry can repeat "
-            'writes on other connections; use that transaction or mode="attempt", or pass unused_transaction="ignore"'
+            'writes on other connections; use that transaction or mode="attempt"; pass unused_transaction="ignore" '
+            "only if the handler is harmless to run twice"
         )
         action = self.route.unused_transaction
         # Statements on the driver's own connection, such as COPY, are not observed.

@@ -15,7 +15,8 @@ import { SharedTransaction } from './transaction.js';
 
 const SESSION_LOCK =
   'a callback took a session-level advisory lock; if it unlocks before the commit, the next holder does not see its ' +
-  'writes; use pg_advisory_xact_lock instead (docs/troubleshooting.md#a-lock-ends-before-the-commit)';
+  'writes; use pg_advisory_xact_lock instead, in one explicit transaction with the check and the write ' +
+  '(docs/troubleshooting.md#a-lock-ends-before-the-commit)';
 const warnOfLock = (query: Statement) => takesSessionLock(textOf(query)) && unwatched(() => warnOnce(SESSION_LOCK));
 
 // A test's fake timers may replace the method later.

@@ -226,7 +226,8 @@ class Guard:
         if statement.session_locks & SESSION_LOCKS:
             warn_once(
                 "the handler took a session-level advisory lock in the request's transaction; if it unlocks before the "
-                "request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead",
+                "request commits, the next holder does not see its writes; use pg_advisory_xact_lock instead, "
+                "in one explicit transaction with the check and the write",
                 "a-lock-ends-before-the-commit",
                 prefix=f"{self.route_name or 'in a callback'}: ",
             )
