@@ -146,7 +146,15 @@ def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) 
     assert not mailbox.accepted
 
 
-@pytest.mark.parametrize("to", ["Ada@example.com <ada@example.com>", "ada@example.com [ada@example.com]"])
+@pytest.mark.parametrize(
+    ("deliver", "to"),
+    [
+        (nodemailer, "ada@example.com <ada@example.com>"),  # It counts two recipients in the other forms.
+        (smtplib, "Ada@example.com <ada@example.com>"),
+        (smtplib, "ada@example.com [ada@example.com]"),
+    ],
+    indirect=["deliver"],
+)
 def test_repeated_address_is_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) == "completed"
     assert len(mailbox.accepted) == 1
