@@ -122,5 +122,5 @@ def test_mistakes_name_their_troubleshooting_entry(case, logged):
     case.scope = None
     response = case.serve("flask", mode=None)()
     assert logged("has no mode")[0].endswith("). See troubleshooting.md#a-route-is-not-set-up in the manual.")
-    assert logged("scope must")[0].endswith("caller. See troubleshooting.md#a-scope-is-rejected in the manual.")
+    assert logged("scope must")[0].endswith("expired. See troubleshooting.md#a-scope-is-rejected in the manual.")
     assert response.status == 500 and b"troubleshooting" not in response.body
