@@ -150,6 +150,7 @@ def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) 
     ("deliver", "to"),
     [
         (nodemailer, "ada@example.com <ada@example.com>"),  # It counts two recipients in the other forms.
+        (smtplib, "ada@example.com <ada@example.com>"),
         (smtplib, "Ada@example.com <ada@example.com>"),
         (smtplib, "ada@example.com [ada@example.com]"),
     ],

@@ -90,6 +90,7 @@ def test_partly_kept_response_is_not_replayed(client, database, kept):
     configure(database, "partial:v1", keep_response="redacted" if paths else kept, redacted_response_paths=paths)
     assert client.send("partial").status == 201
     assert client.send("partial").problem == (500, "configuration")
+    assert client.count() == 1
     # The logged remedy helps only later requests.
     configure(database, "partial:v1", keep_response="whole", redacted_response_paths=None)
     assert [client.send("partial", key=key).status for key in ("k", "later", "later")] == [500, 201, 201]

@@ -61,6 +61,13 @@ for (const [name, serve] of Object.entries(SERVERS)) {
   });
 }
 
+test('fetch: a short body that its host may compress is stored, with a warning', async () => {
+  const { send, state, logged } = route(() => new Response('done', { headers: HEADERS }));
+  await send({ 'idempotency-key': 'k', 'accept-encoding': 'gzip' });
+  assert.equal(await state(), 'completed');
+  assert.match(logged[0].message, /shorter than its Content-Length/);
+});
+
 test('hono: a request that accepts compression in vain leaves the key unknown', async () => {
   const send = await honoInExpress(newScope().options);
   await assert.rejects(send({ headers: { 'accept-encoding': 'gzip' } }), { code: 'ECONNRESET' });
