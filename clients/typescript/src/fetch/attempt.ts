@@ -3,7 +3,7 @@ import { Claim, NO_RESPONSE } from '../attempt/claim.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { raisedStatus } from '../http/thrown.js';
-import { doubtOf, relay, substitute } from '../web/attempt.js';
+import { shortBodyWarning, relay, substitute } from '../web/attempt.js';
 import { webFingerprint } from '../web/request.js';
 import { toResponse } from '../web/response.js';
 
@@ -25,7 +25,7 @@ export function inAttempt<R extends Request, Rest extends unknown[]>(
     const admission = route.bypasses(exchange) ? 'unprotected' : await route.admit(exchange);
     if (typeof admission === 'string') return handler(request, ...rest);
     if (!(admission instanceof Claim)) return toResponse(admission);
-    const onDoubt = doubtOf(route, exchange);
+    const onDoubt = shortBodyWarning(route, exchange);
     try {
       return await relay(admission, await handler(request, ...rest), request.signal, onDoubt);
     } catch (error) {

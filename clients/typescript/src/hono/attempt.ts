@@ -5,7 +5,7 @@ import { Replacement } from '../attempt/headers.js';
 import { AttemptRoute, type Exchange } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { ignore } from '../support/warnings.js';
-import { doubtOf, relay, substitute } from '../web/attempt.js';
+import { shortBodyWarning, relay, substitute } from '../web/attempt.js';
 import { toResponse } from '../web/response.js';
 import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
 import { patternOf } from './routes.js';
@@ -91,7 +91,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       if (admission instanceof Claim) await admission.skip();
     } else if (admission instanceof Claim) {
       capture!.claim = admission;
-      if (hostMayCompress(c)) capture!.onDoubt = doubtOf(route, exchange);
+      if (hostMayCompress(c)) capture!.onDoubt = shortBodyWarning(route, exchange);
       const handled = next().finally(() => (capture!.running = undefined));
       capture!.running = handled.catch(ignore);
       await handled;

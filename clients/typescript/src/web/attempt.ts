@@ -12,7 +12,10 @@ const SHORT_BODY =
   'correct that header, or make the stream fail if the body is incomplete';
 
 /** Returns the `onDoubt` of `relay` if the request accepts compression. */
-export function doubtOf<R extends object>(route: AttemptRoute<R>, exchange: Exchange<R>): (() => void) | undefined {
+export function shortBodyWarning<R extends object>(
+  route: AttemptRoute<R>,
+  exchange: Exchange<R>,
+): (() => void) | undefined {
   const acceptsCompression = /gzip|deflate|br|zstd/.test(exchange.header('accept-encoding') ?? '');
   return acceptsCompression ? () => route.warnOnce(exchange, SHORT_BODY) : undefined;
 }
