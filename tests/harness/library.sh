@@ -15,7 +15,7 @@ need() {
 # need_unpacked PROGRAM [PACKAGE]: like need, for a self-contained program whose package would start a service. The
 # package is only unpacked into TOOLS/unpacked, so none of its scripts runs.
 need_unpacked() {
-    PATH=$PATH:$TOOLS/unpacked/usr/bin
+    PATH=$PATH:$TOOLS/unpacked/usr/bin:$TOOLS/unpacked/usr/sbin
     if have "$1"; then return; fi
     if is_root && have apt-get; then logged "apt-$1" locked apt unpack "${2:-$1}"; else skip "not installed here: $1"; fi
 }

@@ -1,15 +1,12 @@
 """Applies each fault at each step of one attempt, delivers the job again, and checks the result.
 
-    sweep.py WORKER COMMAND...     CASES in the environment is a regular expression that selects cases
+    sweep.py SET_UP COMMAND...     CASES in the environment is a regular expression that selects cases
 
-Prints one line for each case, and fails if one breaks a rule. The database needs an edition in the schema idempotency.
-
-COMMAND starts a program of `workers`, with WORKER as its argument. For each line of JSON, it fills a new pool and runs
-one attempt. It prints each of `WORKER_STEPS`, and then waits for a line. At the end, it prints "done" and its result.
+Prints one line for each case, and fails if one breaks a rule. The database needs schema.sql. COMMAND starts a program
+of `workers`.
 """
 
 import asyncio
-import json
 import os
 import re
 import sys
@@ -19,21 +16,18 @@ from collections import Counter
 from contextlib import suppress
 
 import psycopg
-from cases import OUTAGES, WORKER_STEPS, Case, undisturbed, with_faults
+from cases import OUTAGES, Case, undisturbed, with_faults
+from protocol import KEY, PATIENCE, RECORD, WAITING, Worker, select, start_worker
 from proxy import Proxy, Session, query
 
-LANES, PATIENCE = 4, 240
-WAITING, LATE_RECORD = "waiting for the database", "record ran for an attempt that was already finished"
-KEY = "'sweep', 'send:v1', %(key)s"
-TABLES = "CREATE TABLE IF NOT EXISTS payment (key text PRIMARY KEY); CREATE TABLE IF NOT EXISTS record_run (key text)"
-# The payment is written as the manual says. `record_run` shows how often `record` has committed.
-RECORD = "WITH run AS (INSERT INTO record_run VALUES ('{0}')) INSERT INTO payment VALUES ('{0}') ON CONFLICT DO NOTHING"
+LANES = 4
+LATE_RECORD = "record ran for an attempt that was already finished"
 
 
 class Trial:
     """The deliveries of one job."""
 
-    def __init__(self, case: Case, worker: asyncio.subprocess.Process, database: psycopg.AsyncConnection) -> None:
+    def __init__(self, case: Case, worker: Worker, database: psycopg.AsyncConnection) -> None:
         self.case, self.worker, self.database = case, worker, database
         self.key, self.proxy = uuid.uuid4().hex, Proxy()
         self.steps: list[str] = []
@@ -95,25 +89,27 @@ class Trial:
         return sum(text in line and self.key in line for line in self.log)
 
     async def deliver(self, host: str, job: str, *, is_watched: bool = False) -> list[str]:
-        order = {"host": host, "key": self.key, "job": job, "record": RECORD.format(self.key)}
+        order = {"set_up": self.case.worker, "host": host, "key": self.key, "job": job}
+        order["record"] = [RECORD.format(self.key)]
         # The long lease needs no renewal. The short one ends a wait that cannot succeed.
         order["lease"] = 1 if self.case.keeps_read_only_sessions and is_watched else 3600
         order["pool_timeout"] = 0.1 if self.case.stays_down and is_watched else PATIENCE
         order["connections"] = 2 if is_watched and self.proxy.mode == "up" else 0
-        self.worker.stdin.write(json.dumps(order).encode() + b"\n")
-        while not (line := (await self.worker.stdout.readuntil()).decode().strip()).startswith("done "):
-            if line in WORKER_STEPS:
-                self.provider_calls += line == "provider" and job != "does-nothing"
-                if is_watched:
-                    self.proxy.on_round_trip = self.step
-                    await self.step(line)
-                self.worker.stdin.write(b"\n")
-            else:
-                self.log.append(line)
-                if WAITING in line:
-                    self.end_outage_soon()
+
+        async def on_step(step: str) -> None:
+            self.provider_calls += step == "provider" and job != "does-nothing"
+            if is_watched:
+                self.proxy.on_round_trip = self.step
+                await self.step(step)
+
+        result = await self.worker.deliver(order, on_step, self.on_log)
         self.proxy.on_round_trip = None
-        return line.split()[1:]
+        return result
+
+    def on_log(self, line: str) -> None:
+        self.log.append(line)
+        if WAITING in line:
+            self.end_outage_soon()
 
     async def step(self, name: str, session: Session | None = None, data: bytes = b"") -> bytes:
         case = self.case
@@ -168,14 +164,13 @@ class Trial:
         return await self.select(f"SELECT (SELECT state FROM idempotency.find_attempt({KEY}))")
 
     async def select(self, sql: str):
-        return (await (await self.database.execute(sql, {"key": self.key})).fetchone())[0]
+        return await select(self.database, sql, self.key)
 
 
 async def lane(queue: asyncio.Queue[tuple[Case, Trial | None] | None], totals: Counter[str]) -> None:
     """Runs cases on one worker. An undisturbed case reveals the steps of its job, and adds the cases for them."""
-    pipes = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
-    worker = await asyncio.create_subprocess_exec(*sys.argv[2:], sys.argv[1], **pipes)
-    async with await psycopg.AsyncConnection.connect(autocommit=True, options="-c lock_timeout=500") as database:
+    connecting = psycopg.AsyncConnection.connect(autocommit=True, options="-c lock_timeout=500")
+    async with await connecting as database, start_worker(sys.argv[2:]) as worker:
         while entry := await queue.get():
             case, base = entry
             try:
@@ -192,13 +187,9 @@ async def lane(queue: asyncio.Queue[tuple[Case, Trial | None] | None], totals: C
                 if re.search(os.environ.get("CASES", ""), str(each)):
                     queue.put_nowait((each, trial))
             queue.task_done()
-    worker.stdin.close()
-    await worker.wait()
 
 
 async def main() -> None:
-    with psycopg.connect() as database:
-        database.execute(TABLES)
     queue, totals = asyncio.Queue(), Counter()
     for case in undisturbed(sys.argv[1]):
         queue.put_nowait((case, None))

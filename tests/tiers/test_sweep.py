@@ -1,4 +1,4 @@
-"""The fault sweep of tests/sweep, with each worker on one of the editions."""
+"""The tests of tests/sweep: each fault on a direct connection, and each healthy set-up behind each pooler."""
 
 import pytest
 from harness.shell import ROOT
@@ -18,6 +18,14 @@ WORKERS = {
     "rust/sqlx": "sql_edition",
     "rust/axum-route": "extension",
 }
+TOPOLOGIES = [
+    "direct/extension",
+    "pgbouncer/sql_edition",
+    "pgpool_primary/sql_edition",
+    # Pgpool-II chooses the server by a function's volatility, which each edition declares itself.
+    "pgpool_standby/extension",
+    "pgpool_standby/sql_edition",
+]
 COMMANDS = {
     "python": "python3 tests/sweep/workers/worker.py",
     # A script in an argument imports from the working directory.
@@ -26,16 +34,33 @@ COMMANDS = {
 }
 
 
-@pytest.mark.one_version
-@pytest.mark.parametrize("name", WORKERS)
-def test_sweep(sh, web, database, name):
-    package, worker = name.split("/")
+def prepare(sh, package, edition):
     if package == "typescript":
         sh.once("typescript", "need_node; typescript_build")
     elif package == "rust":
         sh.export(sh.once("axum", "FRAMEWORKS=axum axum_programs; declare -p AXUM_PROGRAMS"))
-    code = f'web_database "$1"; in_web python3 tests/sweep/sweep.py "$2" {COMMANDS[package]}'
-    sh.run(code, WORKERS[name], worker, expect=r"^\d+ cases")
+    sh.run('web_database "$1"; sql -f tests/sweep/schema.sql', edition)
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("name", WORKERS)
+def test_sweep(sh, web, database, name):
+    package, worker = name.split("/")
+    prepare(sh, package, WORKERS[name])
+    sh.run(f'in_web python3 tests/sweep/sweep.py "$1" {COMMANDS[package]}', worker, expect=r"^\d+ cases")
+
+
+@pytest.mark.one_version
+@pytest.mark.parametrize("name", [f"healthy/{package}/{it}" for package in COMMANDS for it in TOPOLOGIES])
+def test_healthy(sh, web, database, name):
+    _, package, topology, edition = name.split("/")
+    if "pgpool" in topology:
+        code = """need_unpacked pgpool pgpool2
+                  pgpool --version || install_packages libmemcached11 libpq5; declare -p PATH"""
+        sh.export(sh.once("pgpool", code))
+    prepare(sh, package, edition)
+    healthy = f'env PGUSER=shop python3 tests/sweep/healthy.py "$1" {COMMANDS[package]}'
+    sh.run(f'in_web tests/sweep/topology.sh "$2" {healthy}', package, topology, expect=r"^\d+ set-ups")
 
 
 def test_manual_lists_the_exceptions():

@@ -1,9 +1,10 @@
-// The TypeScript package's workers for sweep.py.
+// The TypeScript package's worker, for protocol.py.
 import { createInterface } from 'node:readline';
 import { setImmediate } from 'node:timers/promises';
 import { drizzle } from 'drizzle-orm/node-postgres';
+import { drizzle as drizzlePostgresJs } from 'drizzle-orm/postgres-js';
 import pg from 'pg';
-import { attempt, attemptOf, drainAttempts, NotPerformedError, Result } from 'pg-idempotency';
+import { attempt, attemptOf, drainAttempts, NotPerformedError, Result, transactionOf } from 'pg-idempotency';
 import { fromDrizzle } from 'pg-idempotency/drizzle';
 import { idempotency } from 'pg-idempotency/fetch';
 import postgres from 'postgres';
@@ -28,6 +29,15 @@ async function filledPool(order) {
   return pool;
 }
 
+async function postgresJs(order, options) {
+  const sql = postgres({ host: order.host, fetch_types: false, backoff: 0.05, ...options });
+  cleanup.push(() => sql.end());
+  await fill(order, () => sql.reserve());
+  sql.options.connect_timeout = order.pool_timeout; // postgres.js retries a connection for that long.
+  return sql;
+}
+
+/** `execute` is the name of the transaction's method that runs a statement, or a function of the two. */
 async function run(order, database, execute) {
   async function provider() {
     await report('provider');
@@ -36,7 +46,7 @@ async function run(order, database, execute) {
   }
   async function record(tx) {
     await report('record');
-    await tx[execute](order.record);
+    for (const sql of order.record) await (typeof execute === 'string' ? tx[execute](sql) : execute(tx, sql));
   }
   await report('ready');
   const options = { leaseMs: order.lease * 1000, record: order.job === 'records' ? record : undefined };
@@ -44,39 +54,90 @@ async function run(order, database, execute) {
   return replayed ? `${state} replayed` : state;
 }
 
-const WORKERS = {
+async function runRoute(order, modeOptions) {
+  // The package closes its own connections when the application's pool closes one.
+  const pool = await filledPool(order);
+  cleanup.push(() => pool.emit('remove'));
+  const route = idempotency({ pool, scope: () => 'sweep', operation: 'send:v1', ...modeOptions })(async (request) => {
+    await report('provider');
+    if (order.job === 'does-nothing') attemptOf(request).notPerformed();
+    if (order.job === 'records') await transactionOf(request).query(...order.record);
+    return new Response('7', { status: order.job === 'refuses' ? 422 : 200 });
+  });
+  await report('ready');
+  const headers = { 'idempotency-key': order.key };
+  const response = await route(new Request('http://127.0.0.1/', { method: 'POST', headers }));
+  await response.text();
+  await drainAttempts(3_600_000);
+  return response.status;
+}
+
+const { PGUSER: username, PGDATABASE: database, PGPORT: port } = process.env;
+
+// The libraries that the faults do not need are imported on demand, so that the worker starts faster.
+const SET_UPS = {
   'node-postgres': async (order) => run(order, await filledPool(order), 'query'),
-  drizzle: async (order) => run(order, fromDrizzle(drizzle(await filledPool(order))), 'execute'),
+  async 'node-postgres-client'(order) {
+    const client = new pg.Client({ host: order.host });
+    cleanup.push(() => client.end());
+    await client.connect();
+    return run(order, client, 'query');
+  },
   async 'postgres.js'(order) {
-    const sql = postgres({ host: order.host, fetch_types: false, backoff: 0.05 });
-    cleanup.push(() => sql.end());
-    await fill(order, () => sql.reserve());
-    sql.options.connect_timeout = order.pool_timeout; // postgres.js retries a connection for that long.
+    const sql = await postgresJs(order);
     const transaction = (work) => sql.begin((tx) => work(tx, (text, values) => tx.unsafe(text, values)));
     return run(order, { transaction }, 'unsafe');
   },
-  async 'fetch-route'(order) {
-    // The package closes its own connections when the application's pool closes one.
-    const pool = await filledPool(order);
-    cleanup.push(() => pool.emit('remove'));
-    const options = { pool, scope: () => 'sweep', mode: 'attempt', operation: 'send:v1', leaseMs: order.lease * 1000 };
-    const route = idempotency(options)(async (request) => {
-      await report('provider');
-      if (order.job === 'does-nothing') attemptOf(request).notPerformed();
-      return new Response('7', { status: order.job === 'refuses' ? 422 : 200 });
-    });
-    await report('ready');
-    const headers = { 'idempotency-key': order.key };
-    const response = await route(new Request('http://127.0.0.1/', { method: 'POST', headers }));
-    await response.text();
-    await drainAttempts(3_600_000);
-    return response.status;
+  async 'postgres.js-writable-by-option'(order) {
+    const sql = await postgresJs(order, { user: 'reader', transform: postgres.camel });
+    const transaction = (work) => sql.begin('read write', (tx) => work(tx, (text, values) => tx.unsafe(text, values)));
+    return run(order, { transaction }, 'unsafe');
   },
+  drizzle: async (order) => run(order, fromDrizzle(drizzle(await filledPool(order))), 'execute'),
+  'drizzle-postgres.js': async (order) =>
+    run(order, fromDrizzle(drizzlePostgresJs(await postgresJs(order))), 'execute'),
+  async prisma(order) {
+    const { PrismaPg } = await import('@prisma/adapter-pg');
+    const { PrismaClient } = await import('./test/libraries/prisma/client/index.js');
+    const transactionOptions = { maxWait: order.pool_timeout * 1000 };
+    const prisma = new PrismaClient({ adapter: new PrismaPg({ host: order.host }), transactionOptions });
+    cleanup.push(() => prisma.$disconnect());
+    return run(order, prisma, '$executeRawUnsafe');
+  },
+  async knex(order) {
+    const knex = (await import('knex')).default({ client: 'pg', connection: { host: order.host } });
+    cleanup.push(() => knex.destroy());
+    const query = (tx) => async (text, values) => (await (await tx.client.acquireConnection()).query(text, values)).rows;
+    return run(order, { transaction: (work) => knex.transaction((tx) => work(tx, query(tx))) }, 'raw');
+  },
+  async kysely(order) {
+    const { CompiledQuery, Kysely, PostgresDialect } = await import('kysely');
+    const db = new Kysely({ dialect: new PostgresDialect({ pool: await filledPool(order) }) });
+    const query = async (tx, text, values) => (await tx.executeQuery(CompiledQuery.raw(text, values))).rows;
+    const transaction = (work) => db.transaction().execute((tx) => work(tx, query.bind(null, tx)));
+    return run(order, { transaction }, query);
+  },
+  async sequelize(order) {
+    const { QueryTypes, Sequelize } = await import('sequelize');
+    const db = new Sequelize({ dialect: 'postgres', host: order.host, port, username, database, logging: false });
+    cleanup.push(() => db.close());
+    const query = (transaction, text, bind) => db.query(text, { bind, transaction, type: QueryTypes.SELECT });
+    return run(order, { transaction: (work) => db.transaction((tx) => work(tx, query.bind(null, tx))) }, query);
+  },
+  async typeorm(order) {
+    const { DataSource } = await import('typeorm');
+    const db = await new DataSource({ type: 'postgres', host: order.host }).initialize();
+    cleanup.push(() => db.destroy());
+    return run(order, { transaction: (work) => db.transaction((tx) => work(tx, tx.query.bind(tx))) }, 'query');
+  },
+  'fetch-route': (order) => runRoute(order, { mode: 'attempt', leaseMs: order.lease * 1000 }),
+  'fetch-transaction-route': (order) => runRoute(order, { mode: 'transaction' }),
 };
 
 for await (const line of lines) {
-  const result = await WORKERS[process.argv.at(-1)](JSON.parse(line)).catch((error) => {
-    console.error(String(error), String(error.cause));
+  const order = JSON.parse(line);
+  const result = await SET_UPS[order.set_up](order).catch((error) => {
+    if (!(error instanceof NotPerformedError)) console.error(String(error), String(error.cause));
     return error.name;
   });
   await setImmediate(); // Node.js prints a warning in the next tick.

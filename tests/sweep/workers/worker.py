@@ -1,4 +1,4 @@
-"""The Python package's workers for sweep.py."""
+"""The Python package's worker, for protocol.py."""
 
 import asyncio
 import json
@@ -9,7 +9,11 @@ import threading
 from contextlib import AsyncExitStack, ExitStack
 from types import SimpleNamespace
 
+from connections import ASYNCHRONOUS, SYNCHRONOUS, engine
+from flask import Flask
 from pg_idempotency import NotPerformedError, Outcome, Result, aio, attempt
+from pg_idempotency.flask import Idempotency, current_attempt
+from sqlalchemy import orm, text
 
 
 def report(step):
@@ -24,104 +28,81 @@ def provider(order):
     return Result(7, 422, refused=True) if order.job == "refuses" else 7
 
 
-def start(order, function, connection, fn, execute):
-    def record(*_):
-        report("record")
-        return execute(order.record)
+def execute(connection, sql):
+    if type(connection).__module__.startswith("sqlalchemy") or isinstance(connection, orm.Session):
+        return connection.execute(text(sql))
+    return (connection if hasattr(connection, "execute") else connection.cursor()).execute(sql)
 
+
+def start(order, function, connection, fn, record):
     report("ready")
     options = {"record": record if order.job == "records" else None, "lease": order.lease}
     return function(connection, "sweep", "send:v1", order.key, {}, fn, **options)
 
 
-def filled_engine(order, cleanup):
-    from sqlalchemy import create_engine
+def run(order, cleanup):
+    def record(connection, _):
+        report("record")
+        for sql in order.record:
+            execute(connection, sql)
 
-    engine = create_engine(f"postgresql+psycopg://?host={order.host}", use_native_hstore=False)
-    cleanup.callback(engine.dispose)
-    for connection in [engine.connect() for _ in range(order.connections)]:
-        connection.close()
-    return engine
-
-
-def with_sqlalchemy(order, cleanup):
-    from sqlalchemy import orm, text
-
-    session = orm.Session(filled_engine(order, cleanup))
-    return start(order, attempt, session, lambda _: provider(order), lambda sql: session.execute(text(sql)))
+    return start(order, attempt, SYNCHRONOUS[order.set_up](order, cleanup), lambda _: provider(order), record)
 
 
-async def with_async_sqlalchemy(order):
-    from sqlalchemy import text
-    from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-
+async def run_async(order):
     async def fn(_):
         return await asyncio.to_thread(provider, order)
 
-    session = AsyncSession(engine := create_async_engine(f"postgresql+asyncpg://?host={order.host}"))
+    async def record(connection, _):
+        report("record")
+        for sql in order.record:
+            await execute(connection, sql)
+
     async with AsyncExitStack() as cleanup:
-        cleanup.push_async_callback(engine.dispose)
-        for connection in [await engine.connect() for _ in range(order.connections)]:
-            await connection.close()
-        return await start(order, aio.attempt, session, fn, lambda sql: session.execute(text(sql)))
+        return await start(order, aio.attempt, await ASYNCHRONOUS[order.set_up](order, cleanup), fn, record)
 
 
-def with_django(order, cleanup, *, has_pool=False):
-    from django.conf import settings
-    from django.db import connection
-
-    if not settings.configured:
-        settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql"}})
-    options = (
-        {"pool": {"min_size": order.connections, "max_size": 2, "timeout": order.pool_timeout}} if has_pool else {}
-    )
-    connection.settings_dict.update(NAME=os.environ["PGDATABASE"], HOST=order.host, OPTIONS=options)
-    cleanup.callback(connection.close_pool)
-    cleanup.callback(connection.close)
-    if has_pool:
-        connection.pool.open(wait=True)
-    if order.connections:
-        connection.ensure_connection()
-    return start(order, attempt, connection, lambda _: provider(order), lambda sql: connection.cursor().execute(sql))
-
-
-def with_flask(order, cleanup):
-    from flask import Flask
-    from pg_idempotency.flask import Idempotency, current_attempt
-    from sqlalchemy import orm
-
-    app, engine = Flask(__name__), filled_engine(order, cleanup)
-    (protect := Idempotency(session=lambda: orm.Session(engine), scope=lambda: "sweep")).init_app(app)
+def run_route(order, cleanup):
+    app, session = Flask(__name__), orm.scoped_session(orm.sessionmaker(bind := engine(order, cleanup)))
+    cleanup.callback(session.remove)
+    (protect := Idempotency(session=session, scope=lambda: "sweep")).init_app(app)
+    options = {
+        "flask-route": {"mode": "attempt", "lease": order.lease},
+        "flask-attempt-pool-route": {"mode": "attempt", "lease": order.lease, "attempt_pool": bind},
+        "flask-transaction-route": {"mode": "transaction"},
+    }
 
     @app.post("/")
-    @protect(mode="attempt", operation="send:v1", lease=order.lease)
+    @protect(operation="send:v1", **options[order.set_up])
     def send():
         report("provider")
         if order.job == "does-nothing":
             current_attempt().not_performed()
+        if order.job == "records":
+            session.execute(text(*order.record))
+            session.commit()
         return "7", 422 if order.job == "refuses" else 200
 
     report("ready")
     response = app.test_client().post("/", headers={"Idempotency-Key": order.key}, buffered=True)
-    for thread in set(threading.enumerate()) - {threading.current_thread()}:
-        thread.join()
+    for thread in threading.enumerate():
+        if thread.name == "pg-idempotency-lease":
+            thread.join()
     return response.status_code
 
 
-WORKERS = {
-    "sqlalchemy": with_sqlalchemy,
-    "sqlalchemy-async": lambda order, _: asyncio.run(with_async_sqlalchemy(order)),
-    "django": with_django,
-    "django-pool": lambda *arguments: with_django(*arguments, has_pool=True),
-    "flask-route": with_flask,
-}
 logging.basicConfig()
 while line := sys.stdin.readline():
+    order = SimpleNamespace(**json.loads(line))
     with ExitStack() as cleanup:
         try:
-            result = WORKERS[sys.argv[1]](SimpleNamespace(**json.loads(line)), cleanup)
+            if order.set_up in ASYNCHRONOUS:
+                result = asyncio.run(run_async(order))
+            else:
+                result = (run if order.set_up in SYNCHRONOUS else run_route)(order, cleanup)
         except Exception as error:
-            logging.error("%r", error)
+            if not isinstance(error, NotPerformedError):
+                logging.error("%r", error)
             result = type(error).__name__
         if isinstance(result, Outcome):
             result = result.state + " replayed" * result.replayed
