@@ -21,8 +21,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Acquires a connection. If it is read-only, closes it and reports an outage.
 pub(crate) async fn acquire_writable(pool: &PgPool) -> Result<PoolConnection<Postgres>, Error> {
     let mut connection = pool.acquire().await?;
-    // Without the comment, Pgpool-II could send this to a standby.
-    if connection.fetch_one("/*NO LOAD BALANCE*/ SHOW transaction_read_only").await?.try_get::<&str, _>(0)? == "on" {
+    // FOR UPDATE locks nothing here, but makes Pgpool-II send this to the primary, as it does the writes.
+    let probe = "SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE";
+    if connection.fetch_one(probe).await?.try_get::<&str, _>(0)? == "on" {
         connection.close_on_drop();
         return Err(Error::Unavailable(Detail::new("the database is read-only")));
     }

@@ -37,15 +37,15 @@ export function* backoff(end: number, maxMs: number): Generator<number> {
   for (let ms = 10, left; (left = end - performance.now()) > 0; ms *= 1.2) yield Math.min(ms, maxMs, left);
 }
 
-/**
- * Throws if the transaction's connection is dead or read-only. SHOW takes no snapshot, so the isolation level can still
- * be set. Without the comment, Pgpool-II could send it to a standby.
- */
+/** Throws if the transaction's connection is dead or read-only. Takes no snapshot, so the isolation level can be set. */
 export async function requireWritable(query: Query): Promise<void> {
-  const [row] = await query('/*NO LOAD BALANCE*/ SHOW transaction_read_only', []);
-  if (Object.values(row ?? {}).includes('on')) {
-    throw Object.assign(new Error('the database is read-only'), { code: '25006' });
-  }
+  const isOn = async (text: string) => Object.values((await query(text, []))[0] ?? {}).includes('on');
+  // Pgpool-II counts SET as a write. Otherwise, it would take a snapshot for SHOW, and could send it to a standby.
+  await query("SET LOCAL pg_idempotency.probe = 'on'", []);
+  if (!(await isOn('SHOW transaction_read_only'))) return;
+  // With disable_load_balance_on_write changed, it does so anyway. It always sends FOR UPDATE to the primary.
+  if (!(await isOn("SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE"))) return;
+  throw Object.assign(new Error('the database is read-only'), { code: '25006' });
 }
 
 /** The retries of one call of `attempt`. Unlike a route, it keeps its caller waiting, and may use any library's pool. */

@@ -12,11 +12,11 @@ from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_los
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
 
 _TOO_MANY_CONNECTIONS = "53300"
-# Without the comment, Pgpool-II could send these to a standby, although it sends the writes to the primary.
-_PROBE = "/*NO LOAD BALANCE*/ SHOW transaction_read_only"
+# FOR UPDATE locks nothing here, but makes Pgpool-II send these to the primary, as it does the writes.
+_PROBE = "SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE"
 _SERVER_MODE = (
-    "/*NO LOAD BALANCE*/ SELECT pg_catalog.current_setting('in_hot_standby'), reset_val "
-    "FROM pg_catalog.pg_show_all_settings() WHERE name = 'default_transaction_read_only'"
+    "SELECT pg_catalog.current_setting('in_hot_standby'), reset_val "
+    "FROM pg_catalog.pg_show_all_settings() WHERE name = 'default_transaction_read_only' FOR UPDATE"
 )
 
 
