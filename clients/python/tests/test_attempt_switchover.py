@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pg_idempotency as package
 import pytest
@@ -89,6 +89,92 @@ def test_claim_does_not_keep_a_read_only_connection(worker, outage):
     for _ in range(POOL_SIZE):
         worker.scope += "+"
         assert_stored(worker, "record", book(worker, "record", lambda: None))
+
+
+def full_engine(size):
+    """Returns an engine, and a function that uses each connection of its pool, as the application's reads would."""
+    engine = sqlalchemy.create_engine("postgresql+psycopg://shop@", pool_size=size, max_overflow=0)
+    return engine, lambda: [each.close() for each in [engine.connect() for _ in range(size)]]
+
+
+@pytest.mark.parametrize("caller", ["session", "route"])
+def test_rejected_claim_costs_about_one_connection(case, outage, caller):
+    (engine, read), opened, claims = full_engine(10), [], 20
+    send = case.serve("flask", attempt_pool=engine)
+
+    def claim():
+        if caller == "route":
+            return send().status == 201
+        with suppress(sqlalchemy.exc.InternalError):
+            return package.attempt(Session(engine), case.scope, "book:v1", "k", {}, lambda _: None)
+
+    outage.begin_read_only()
+    read()
+    sqlalchemy.event.listen(engine, "connect", lambda *_: opened.append(1))
+    for _ in range(claims):
+        assert not claim()
+        read()
+    assert len(opened) <= claims * (2 if caller == "route" else 1)  # A route sends each claim twice.
+    outage.end()
+    assert any(claim() for _ in range(11)), "the pool heals"
+    engine.dispose()
+
+
+@on("django pool")
+def test_rejected_claim_costs_one_connection_of_the_pool_of_django(worker, outage):
+    pool = connections["default"].pool
+    if not hasattr(pool, "drain"):
+        pytest.skip("psycopg_pool 3.3 has added drain()")
+    outage.begin_read_only()
+    pool.drain()
+    until(lambda: pool.get_stats()["pool_available"] == POOL_SIZE)
+    pool.pop_stats()
+    with pytest.raises(Exception, match="read-only"):
+        worker.attempt(never, "book:v1")
+    until(lambda: pool.get_stats()["pool_available"] == POOL_SIZE)
+    assert pool.get_stats()["connections_num"] == 1
+
+
+@pytest.mark.parametrize(("between", "during"), [(between, during) for between in range(3) for during in range(3)])
+def test_stale_pool_of_a_session_never_gives_record_a_read_only_connection(case, outage, between, during):
+    """Reads between and during the jobs decide which connection of the pool each step gets."""
+    (engine, fill), called = full_engine(3), []
+
+    def read(times):
+        return [engine.connect().close() for _ in range(times)]
+
+    def deliver(key):
+        def call(_):
+            called.append(key)
+            read(during)
+
+        with suppress(sqlalchemy.exc.InternalError), Session(engine) as session:
+            package.attempt(session, case.scope, "book:v1", key, {}, call, record=lambda *_: None)
+            return key
+
+    outage.begin_read_only()
+    assert not deliver("early")
+    fill()
+    outage.end()
+    stored = [(deliver(key), read(between))[0] for key in "abcdef"]
+    engine.dispose()
+    assert [key for key in stored if key] == called and len(called) >= 3
+
+
+def test_route_replaces_its_whole_pool_to_store_an_outcome(case, outage, statements):
+    engine, fill = full_engine(5)
+
+    def respond(_):
+        outage.begin_read_only()
+        engine.dispose(close=True)
+        fill()
+        outage.end()
+        return 201, {}, b"AB12"
+
+    case.respond = respond
+    assert (case.serve("flask", attempt_pool=engine)().status, case.find()) == (201, "completed")
+    assert statements.errors == ["25006"]
+    engine.dispose()
 
 
 @on(SESSION)

@@ -67,7 +67,7 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
 /// Calls `begin_attempt` once. If that acquires the key, also finds out whether an earlier run may have acted.
 async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
-    let row = owner.run(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
+    let row = owner.run_claim(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
     if !statements::is_acquired(&row) {
         match statements::require_finished(&row) {
             Err(Error::OutcomeUnknown(_)) if !owner.needs_reconciliation().await? => return Ok(Claim::FinalUnknown),

@@ -247,6 +247,19 @@ impl Owner {
         reconnecting(&self.pool, || async { self.run_on(self.pool.acquire().await?, statement()).await }).await
     }
 
+    /// Like `run`, for a route's claim. If the server stays read-only, each claim would otherwise close the whole pool.
+    pub async fn run_claim(&self, statement: impl Fn() -> Statement) -> Result<PgRow, Error> {
+        let was_read_only = AtomicBool::new(false);
+        let send = || async {
+            match self.run_on(self.pool.acquire().await?, statement()).await {
+                // The inner error ends the retries.
+                Err(error) if error.is_read_only() && was_read_only.swap(true, Relaxed) => Ok(Err(error)),
+                result => result.map(Ok),
+            }
+        };
+        reconnecting(&self.pool, send).await?
+    }
+
     /// Runs a function of version 0.6.0, or returns `None`.
     async fn run_unless_legacy(&self, statement: impl Fn() -> Statement) -> Result<Option<PgRow>, Error> {
         if self.is_legacy().await? {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use futures_util::future::try_join_all;
 use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Mode};
 use pg_idempotency::{Completion, Error, Failure, attempt};
 use sqlx::PgPool;
@@ -119,6 +120,19 @@ async fn claim_does_not_return_a_read_only_connection_to_the_pool() {
     let deliver = || attempt(&pool, key("k"), &(), async |_| provider("completed"), async |_, _| Ok(()));
     assert!(matches!(deliver().await, Err(Error::Unavailable(_))));
     assert_eq!(deliver().await.unwrap().response, "ch_1");
+}
+
+#[tokio::test]
+async fn rejected_claim_of_a_route_closes_only_two_connections() {
+    let database = Database::new(6).await;
+    for mut connection in try_join_all((0..6).map(|_| database.pool.acquire())).await.unwrap() {
+        sqlx::query("SET default_transaction_read_only = on").execute(&mut *connection).await.unwrap();
+        connection.return_to_pool().await;
+    }
+    let app = app(async || StatusCode::CREATED, database.attempt_layer().attempt_pool(database.pool.clone()));
+    for status in [503, 503, 503, 201] {
+        assert_eq!(send(&app, keyed("k")).await.status, status);
+    }
 }
 
 #[tokio::test]

@@ -183,6 +183,26 @@ for (const [kind, adapt] of Object.entries({ plain: (db) => db, Drizzle: (db) =>
   });
 }
 
+test('record runs if a load balancer sends SHOW to a standby despite the SET', async (t) => {
+  const { pool, warnings, call } = await setUp(t);
+  const driver = fromDrizzle(drizzle(pool));
+  const balanced = (query) => (text, values) => query(text.replace(/^SHOW .*/, "SELECT 'on'"), values);
+  const database = { transaction: (work) => driver.transaction((tx, query) => work(tx, balanced(query))) };
+  const record = t.mock.fn();
+  const { state } = await call(() => 'paid', { record }, database);
+  assert.deepEqual([state, record.mock.callCount(), warnings], ['completed', 1, []]);
+});
+
+test('a rejected claim costs attempt() one connection, and a route two', async (t) => {
+  const { proxy, pool, call } = await setUp(t);
+  proxy.switchOver(true);
+  for (const client of await Promise.all(Array.from({ length: 6 }, () => pool.connect()))) client.release();
+  await assert.rejects(call(assert.fail), /read-only/);
+  await until(() => pool.totalCount === 5);
+  assert.equal((await route(assert.fail, { attemptPool: pool }).send()).status, 503);
+  assert.equal(pool.totalCount, 3);
+});
+
 test('a transaction that the callback has left read-only fails without a wait', async (t) => {
   const { pool, warnings, call } = await setUp(t);
   const client = await pool.connect();

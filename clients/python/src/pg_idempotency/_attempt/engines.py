@@ -11,8 +11,8 @@ from sqlalchemy.exc import UnboundExecutionError
 
 from .._database.drivers import current_session, is_postgresql_dialect
 from .._database.reconnect import is_read_only
+from .._database.stale_pools import replace_connections
 from .._database.statements import Call, Row
-from .._support.private_names import invalidate_pool
 from ..errors import ConfigurationError, setup_error
 from .pool import Link, LoopPool, Pool, async_link, link
 from .store import BlockingStore, LoopStore, connecting
@@ -99,7 +99,7 @@ class EngineSource:
                 return cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
             except Exception as error:
                 if is_read_only(error):
-                    invalidate_pool(self._engine.pool)
+                    replace_connections(self._engine.pool, is_claim=call.function == "begin_attempt")
                 raise
 
 

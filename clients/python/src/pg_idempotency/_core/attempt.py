@@ -197,7 +197,7 @@ class Run:
                 await self.release_unstarted(may_wait=can_arrive)
             elif is_read_only(error):
                 with best_effort("replace a read-only connection"):
-                    await self._reconnector.discard(error)
+                    await self._reconnector.discard(error, is_claim=True)
             raise
 
     async def release_unstarted(self, *, may_wait: bool = True) -> None:

@@ -7,9 +7,10 @@ from functools import partial
 from typing import Any
 
 from .._support.blocking import resolved
-from .._support.private_names import free_geventpool_slot, invalidate_pool
+from .._support.private_names import free_geventpool_slot
 from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_lost, sqlstate
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
+from .stale_pools import replace_connections
 
 _TOO_MANY_CONNECTIONS = "53300"
 # FOR UPDATE locks nothing here, but makes Pgpool-II send these to the primary, as it does the writes.
@@ -89,11 +90,11 @@ class Reconnector:
         if row[0] == "on":
             raise _ReadOnlyError("the database is read-only")
 
-    async def discard(self, failure: Exception) -> None:
-        """Makes the ORM take another connection for its next statement."""
+    async def discard(self, failure: Exception, *, is_claim: bool = False) -> None:
+        """Makes the ORM take another connection for its next statement. A claim costs about one new connection."""
         connection = self._database.connection
         if is_read_only(failure):
-            await self._replace_read_only_connections()
+            await self._replace_read_only_connections(is_claim)
         if isinstance(self._database, Django) and (raw := connection.connection) and raw.closed:
             free_geventpool_slot(getattr(connection, "pool", None), raw)
         await resolved(connection.close() if isinstance(self._database, Django) else connection.rollback())
@@ -110,12 +111,12 @@ class Reconnector:
                     pool.connection_class.connect(**connection.get_connection_params()).close()
         await self.discard(failure)
 
-    async def _replace_read_only_connections(self) -> None:
+    async def _replace_read_only_connections(self, is_claim: bool) -> None:
         """A pool considers them healthy, and would keep them after the address leads to the new primary."""
         if isinstance(self._database, SqlAlchemy | AsyncSqlAlchemy):
             await self._run_sync(_invalidate_bound_connection)
-            invalidate_pool(self._database.engine.pool)
-        elif hasattr(self.django_pool, "drain"):  # psycopg_pool 3.3 has added it.
+            replace_connections(self._database.engine.pool, is_claim=is_claim)
+        elif hasattr(self.django_pool, "drain") and not is_claim:  # psycopg_pool 3.3 has added it.
             self.django_pool.drain()
         elif raw := self._database.connection.connection:
             raw.close()
