@@ -218,6 +218,24 @@ def test_django_db_geventpool(worker, outage, monkeypatch, fault):
         connections["default"] = original
 
 
+@on("django")
+@pytest.mark.parametrize("fault", ["begin", "begin_read_only"])
+def test_django_db_connection_pool(worker, outage, fault):
+    backend = pytest.importorskip("dj_db_conn_pool.backends.postgresql.base")
+    pools, original = pytest.importorskip("dj_db_conn_pool.core").pool_container, connections["default"]
+    connections["default"] = backend.DatabaseWrapper(original.settings_dict)
+    try:
+        outage.begin_read_only()
+        with pytest.raises(Exception, match="read-only"):
+            worker.attempt(never, "book:v1")
+        outage.end()
+        assert_stored(worker, "record", book(worker, "record", getattr(outage, fault)))
+    finally:
+        connections["default"].close()
+        connections["default"] = original
+        pools.pop("default").dispose()
+
+
 @contextmanager
 def conflicts(database, error):
     """Returns a function after which the next three changes of an attempt fail."""

@@ -118,7 +118,9 @@ class Reconnector:
             replace_connections(self._database.engine.pool, is_claim=is_claim)
         elif hasattr(self.django_pool, "drain") and not is_claim:  # psycopg_pool 3.3 has added it.
             self.django_pool.drain()
-        elif raw := self._database.connection.connection:
+        elif hasattr(raw := self._database.connection.connection, "invalidate"):
+            raw.invalidate(soft=True)  # With django-db-connection-pool, close() would return it to the pool.
+        elif raw:
             raw.close()
 
     async def _run_sync(self, function: Callable[[Any], object]) -> Any:
