@@ -2,8 +2,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once as event } from 'node:events';
-import { createRequire } from 'node:module';
-import { dirname } from 'node:path';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
 import { drizzle } from 'drizzle-orm/node-postgres';
@@ -12,6 +10,7 @@ import Fastify from 'fastify';
 import { ConfigurationError, transactionalPool } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/express';
 import { idempotency as fastifyIdempotency } from 'pg-idempotency/fastify';
+import { loadCopy } from './support/copy.js';
 import { atEnd, count, insert, newPool, select, until } from './support/database.js';
 
 const pool = transactionalPool(newPool());
@@ -153,10 +152,7 @@ check('a connection that is lost between queries', 503, 0, async (req, res) => {
 });
 
 test('a wrapper that another copy of the package has created joins the transaction', async () => {
-  const require = createRequire(import.meta.url);
-  const dist = dirname(require.resolve('pg-idempotency'));
-  for (const path of Object.keys(require.cache)) if (path.startsWith(dist)) delete require.cache[path];
-  const copy = require('pg-idempotency');
+  const [copy] = loadCopy('');
   assert.notEqual(copy.transactionalPool, transactionalPool);
   const foreign = copy.transactionalPool(newPool());
   for (const [status, orders] of [

@@ -1,4 +1,5 @@
 // The attempts that this process has not finished, and waiting for them before it exits.
+import { sharedState } from '../support/copies.js';
 import { MAX_TIMER_MS, nextTurn, within } from '../support/timers.js';
 import { lenient, numeric, readValue } from './option-rules.js';
 
@@ -6,10 +7,7 @@ interface Running {
   warn(reason: string): void;
 }
 
-// Next.js bundles several copies of the package.
-const STATE = Symbol.for('pg-idempotency.v1.running');
-const shared = globalThis as { [STATE]?: { running: Set<Running>; waiting: Set<() => void> } };
-const { running, waiting } = (shared[STATE] ??= { running: new Set(), waiting: new Set() });
+const { running, waiting } = sharedState('running', { running: new Set<Running>(), waiting: new Set<() => void>() });
 
 const TIMEOUT = lenient(numeric('a number of milliseconds, or drainAttempts() does not wait', (ms) => !isNaN(ms)));
 

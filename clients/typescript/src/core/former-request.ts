@@ -1,8 +1,9 @@
 // Keeps a key replayable if an earlier release stored another fingerprint for the same request.
 import { RequestMismatchError } from '../database/errors.js';
+import { sharedState } from '../support/copies.js';
 
 /** Maps a fingerprint to its former value. It is not a member, because the whole fingerprint is stored. */
-export const formerRequests = new WeakMap<object, object>();
+export const formerRequests = sharedState('former-requests', new WeakMap<object, object>());
 
 /**
  * Calls `claim` with the request, and after a mismatch with its former value, if it has one. Once the application's

@@ -2,6 +2,7 @@
 import type { Row } from '../database/columns.js';
 import { isTrue } from '../database/connection.js';
 import { InProgressError, OutcomeUnknownError } from '../database/errors.js';
+import { shareClass } from '../support/copies.js';
 import { FLAG, type Rule, readOptions } from './option-rules.js';
 
 // The provider may already have acted, so nothing is rejected here. The database checks the status.
@@ -24,6 +25,13 @@ export class Result<T> {
     this.refused = refused;
   }
 }
+
+// A copy of release 0.13.0 or earlier does not mark its class, and its refusal must not be stored as a success.
+shareClass(
+  Result,
+  'result',
+  (value) => value.constructor?.name === 'Result' && Object.keys(value).sort().join() === 'httpStatus,refused,response',
+);
 
 /** A finished request. `response` is decoded from JSON, on the first call as well as on a replay. */
 export interface Outcome<T> {

@@ -1,9 +1,12 @@
 // Rejects concurrent calls on one connection, where one call's COMMIT would also commit another's unfinished work.
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { sharedState } from '../support/copies.js';
 import { ConfigurationError } from './errors.js';
 
-const enclosing = new AsyncLocalStorage<object[]>();
-const running = new WeakMap<object, Set<object>>();
+const { enclosing, running } = sharedState('concurrent-calls', {
+  enclosing: new AsyncLocalStorage<object[]>(),
+  running: new WeakMap<object, Set<object>>(),
+});
 
 /** Runs `work` while marking the connection as in use. Throws if it is in use by a call that does not enclose this. */
 export async function exclusive<T>(connection: object, work: () => Promise<T>): Promise<T> {

@@ -1,8 +1,10 @@
 // Reads the errors of the server and its drivers, and translates them to this package's classes.
+import { shareClass, sharedState } from '../support/copies.js';
 import * as errors from './errors.js';
 import { setupError } from './setup-error.js';
 
 const BY_REASON = new Map(Object.values(errors).map((type) => [new type().reason, type]));
+for (const [reason, type] of BY_REASON) shareClass(type, reason);
 // Connection failures, shutdown, serialization failure, deadlock, lock timeout, too many connections, read-only server.
 const TEMPORARY = /^(08|57P|25P03|40001|40P01|55P03|53300|25006)/;
 // The data exceptions that describe an unacceptable value. Others, such as an exhausted sequence, are server faults.
@@ -10,8 +12,8 @@ const INVALID_VALUE = /^22(001|003|007|008|009|015|021|023|032|P02|P03|P05)$/;
 const UNDEFINED_SCHEMA_OR_FUNCTION = /^(3F000|42883)$/;
 // Parses a frozen wording: every release of the database objects must keep this prefix of DETAIL.
 const REASON = /^Reason: (idempotency_\w+)\. ?/;
-const connectionErrors = new WeakSet<object>();
-const serverErrors = new WeakMap<Error, DriverError>();
+const connectionErrors = sharedState('connection-errors', new WeakSet<object>());
+const serverErrors = sharedState('server-errors', new WeakMap<Error, DriverError>());
 
 export const IN_FAILED_TRANSACTION = '25P02';
 

@@ -29,7 +29,7 @@ import { HEADER_NAME, type HttpResponse } from './response.js';
  * credentials: the retry of a committed request would run again. On a route with `required` or `scopeSetting`, the
  * request gets 500.
  */
-export const UNPROTECTED: unique symbol = Symbol('UNPROTECTED');
+export const UNPROTECTED: unique symbol = Symbol.for('pg-idempotency.unprotected');
 
 // TypeScript widens a unique symbol in some return types, so any symbol is accepted here and checked at run time.
 export type Scope = string | number | bigint | symbol | null | undefined;

@@ -6,7 +6,8 @@ import { requestPool } from '../database/shared-transaction/pool.js';
 import type { SharedTransaction } from '../database/shared-transaction/transaction.js';
 import type { Log } from '../support/warnings.js';
 
-const BINDING = Symbol('pg-idempotency');
+// The handler may import its functions from another copy of the package.
+const BINDING = Symbol.for('pg-idempotency.v1.binding');
 
 type Bound = { [BINDING]?: Binding; transaction?: unknown };
 

@@ -1,11 +1,10 @@
 // The option preparedStatements. pgbouncer.js has its tests behind a pooler.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
-import { dirname } from 'node:path';
 import { test } from 'node:test';
 import { installSql } from 'pg-idempotency';
 import * as adapter from 'pg-idempotency/fetch';
+import { loadCopy } from '../support/copy.js';
 import { insert, newPool } from '../support/database.js';
 import { route } from './prepared-route.js';
 import { startProxy } from './proxy.js';
@@ -84,10 +83,7 @@ test('two schemas share a connection, also across an update', async () => {
 });
 
 test('two copies of the package share a connection', async () => {
-  const require = createRequire(import.meta.url);
-  const dist = dirname(require.resolve('pg-idempotency'));
-  for (const path of Object.keys(require.cache)) if (path.startsWith(dist)) delete require.cache[path];
-  const copy = require('pg-idempotency/fetch');
+  const [copy] = loadCopy('/fetch');
   assert.notEqual(copy.idempotency, adapter.idempotency);
   const pool = newPool({ max: 1 });
   const routes = [route(pool), route(pool, {}, copy)];

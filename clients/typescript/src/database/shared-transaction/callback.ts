@@ -1,5 +1,6 @@
 // Applies the rules of a shared transaction to the callbacks of `once`, `consume` and `attempt`.
 import type { ClientBase, Pool } from 'pg';
+import { sharedState } from '../../support/copies.js';
 import { warnOnce } from '../../support/warnings.js';
 import type { Step, StepResult } from '../batch.js';
 import type { Row } from '../columns.js';
@@ -84,7 +85,7 @@ export async function supervise<T>(
 }
 
 /** The pools of the drivers that `fromDrizzle` has created. */
-export const driverPools = new WeakMap<object, Pool>();
+export const driverPools = sharedState('driver-pools', new WeakMap<object, Pool>());
 
 export type CallbackKind = 'once()' | 'consume()' | 'record';
 

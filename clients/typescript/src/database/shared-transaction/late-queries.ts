@@ -1,13 +1,12 @@
 // A query that outlives its transaction must fail. The code that sent it may never fail otherwise, and so may have no
 // error handler. Node.js ends the process after such a rejection, so this module handles it.
+import { sharedState } from '../../support/copies.js';
 import type { Log } from '../../support/warnings.js';
 
 export const ENDED = 'the transaction that held the idempotency key has already ended';
 
 // All copies of the package in a process share one listener. Each would take another's for the application's.
-const STATE = Symbol.for('pg-idempotency.v1.late');
-const shared = globalThis as { [STATE]?: { logs: WeakMap<object, Log>; listener: typeof onRejection } };
-const { logs, listener } = (shared[STATE] ??= { logs: new WeakMap(), listener: onRejection });
+const { logs, listener } = sharedState('late', { logs: new WeakMap<object, Log>(), listener: onRejection });
 
 const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ');
 /** Whether Node.js was started with a mode for unhandled rejections other than its default, `throw`. */

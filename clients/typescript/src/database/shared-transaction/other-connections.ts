@@ -1,6 +1,7 @@
 // Notices a handler or callback that uses another connection of its pool.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool, PoolClient } from 'pg';
+import { sharedState } from '../../support/copies.js';
 import { inNextTurn } from '../../support/timers.js';
 import { accessOf } from '../sql-text/access.js';
 import { textOf } from '../sql-text/commands.js';
@@ -20,10 +21,12 @@ type Method = (...args: unknown[]) => unknown;
 /** A quick filter, so that most reads are never split into tokens. */
 const MAY_WRITE = /\b(?:insert|update|delete|merge|truncate|copy)\b/i;
 
-const current = new AsyncLocalStorage<Watcher | undefined>();
-const prepared = new WeakSet<object>();
-/** The watcher in whose context each client was taken. */
-const takers = new WeakMap<object, Watcher | undefined>();
+const { current, prepared, takers } = sharedState('watchers', {
+  current: new AsyncLocalStorage<Watcher | undefined>(),
+  prepared: new WeakSet<object>(),
+  /** The watcher in whose context each client was taken. */
+  takers: new WeakMap<object, Watcher | undefined>(),
+});
 
 /** Runs `work` in an asynchronous context whose use of the pool is reported to `watcher`. */
 export const watched = <T>(watcher: Watcher | undefined, work: () => T): T =>

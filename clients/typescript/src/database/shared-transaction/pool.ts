@@ -1,22 +1,18 @@
 // Presents a request's transaction as a node-postgres pool.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { Pool } from 'pg';
+import { sharedState } from '../../support/copies.js';
 import { ignore } from '../../support/warnings.js';
 import { connect } from '../connection.js';
 import { type Callback, override, sharedClient, whenCommitted, withCallback } from './client.js';
 import type { SharedTransaction } from './transaction.js';
 
-// A process can have several copies of the package: Next.js bundles one for pages and one for route handlers, while the
-// application keeps its pool in a global variable. The copies share this state, so that a wrapper works in all of them.
-// Increase the version in these names when SharedTransaction's interface changes.
-const CONTEXT = Symbol.for('pg-idempotency.v1.context');
+// Every copy of the package uses these names, so change them when SharedTransaction's interface changes.
 export const ORIGINAL = Symbol.for('pg-idempotency.v1.original-pool');
 const TRANSACTION = Symbol.for('pg-idempotency.v1.transaction');
 
-const shared = globalThis as { [CONTEXT]?: AsyncLocalStorage<SharedTransaction | undefined> };
-
 /** Used only with `transactionalPool`. */
-export const currentTransaction = (shared[CONTEXT] ??= new AsyncLocalStorage());
+export const currentTransaction = sharedState('context', new AsyncLocalStorage<SharedTransaction | undefined>());
 
 /** Holds the failed transaction while the application's error handler runs. Its queries then use the pool. */
 export const errorHandling = new AsyncLocalStorage<SharedTransaction | null>();

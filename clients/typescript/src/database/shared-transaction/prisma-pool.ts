@@ -2,16 +2,14 @@
 // caller's asynchronous context, so on a plain transactionalPool they would run in that caller's transaction.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import type { ClientBase, Pool } from 'pg';
+import { sharedState } from '../../support/copies.js';
 import { nextTurn } from '../../support/timers.js';
 import { isPool } from '../connection.js';
 import { setupError } from '../setup-error.js';
 import { override, withCallback } from './client.js';
 import { originalPool } from './pool.js';
 
-// With Next.js, the pool and the extension can come from different copies of the package.
-const EXTENDED = Symbol.for('pg-idempotency.v1.prisma-operation');
-const shared = globalThis as { [EXTENDED]?: AsyncLocalStorage<boolean> };
-const extended = (shared[EXTENDED] ??= new AsyncLocalStorage());
+const extended = sharedState('prisma-operation', new AsyncLocalStorage<boolean>());
 
 /** For an interactive transaction, Prisma sends these statements outside any operation, and does not batch them. */
 const TRANSACTION_CONTROL = /^(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SET TRANSACTION)\b[^;]*$/;
