@@ -9,6 +9,7 @@ import pg_idempotency as package
 import pytest
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from pg_idempotency._core.lease import Lease
 from sqlalchemy import create_engine
 from test_core import Subject, never, subject  # noqa: F401
 
@@ -46,6 +47,19 @@ def test_lease_is_renewed_on_the_engine_that_get_bind_chose(subject: Subject, ha
         subject.until(lambda: lease_end() > first)
 
     assert subject.attempt(call, lease=0.3).state == "completed"
+
+
+def test_renewals_continue_after_one_has_failed(subject: Subject, monkeypatch: pytest.MonkeyPatch, logged) -> None:
+    renew, faults = Lease.renew, ["no_such_function"]
+    monkeypatch.setattr(Lease, "renew", lambda it: renew(it)._replace(function=faults.pop()) if faults else renew(it))
+    lease_end = partial(subject.select, "SELECT lease_until FROM idempotency.find_attempt(%s, 'charge:v1', 'k')")
+
+    def call(_: package.Attempt) -> None:
+        subject.until(lambda: not faults)
+        first = lease_end()
+        subject.until(lambda: lease_end() > first)
+
+    assert (subject.attempt(call, lease=0.3).state, len(logged("could not renew"))) == ("completed", 1)
 
 
 @pytest.mark.parametrize("subject", ["django"], indirect=True)

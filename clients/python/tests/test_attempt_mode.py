@@ -82,6 +82,17 @@ def test_lease_that_cannot_be_renewed_is_reported(case, framework, statements):
     assert case.serve(framework, lease=0.05)().status == 201
 
 
+def test_renewals_continue_after_one_has_failed(case, framework, statements, logged):
+    def respond(_):
+        until(lambda: logged("could not renew"))
+        first, statements.failing = case.find("lease_until"), []
+        until(lambda: case.find("lease_until") > first)
+        return 201, {}, b""
+
+    statements.failing, case.respond = ["renew_attempt"], respond
+    assert case.serve(framework, lease=0.3)().status == 201
+
+
 def test_failure_after_the_limit_logs_no_second_error(case, logged):
     case.respond = lambda _: until(lambda: case.find() == "unknown") and (500, {}, b"")
     assert case.serve("flask", attempt_timeout=0.05)().status == 500

@@ -4,7 +4,7 @@ use std::time::Duration;
 use pg_idempotency::{Attempt, Completion, Error, Failure, Key, Outcome, attempt, once};
 use sqlx::Executor;
 
-use crate::support::{Database, insert, key};
+use crate::support::{Database, Log, insert, key};
 
 async fn charge(
     database: &Database,
@@ -77,6 +77,24 @@ async fn lease_is_renewed_until_it_is_lost() {
     });
     assert!(matches!(stale.await, Err(Error::StaleAttempt(_))));
     assert!(database.take_orders().await.is_empty());
+}
+
+/// A route renews its lease with the same code.
+#[tokio::test]
+async fn renewals_continue_after_one_has_failed() {
+    let (database, (log, _guard)) = (Database::new(2).await, Log::capture());
+    let fail_once = "CREATE SEQUENCE renewals;
+        CREATE FUNCTION fail_once() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN IF nextval('public.renewals') = 1 THEN RAISE disk_full; END IF; RETURN NULL; END $$;
+        CREATE TRIGGER fail_once AFTER UPDATE ON idempotency.idempotency_record FOR EACH ROW
+            WHEN (NEW.lease_until > OLD.lease_until) EXECUTE FUNCTION fail_once()";
+    database.observer.execute(fail_once).await.unwrap();
+    let key = key("k").lease(Duration::from_millis(300));
+    let outcome = charge(&database, &key, async |_| {
+        database.until("SELECT last_value > 2 FROM renewals", "true").await;
+        Ok("ch_1".into())
+    });
+    assert_eq!((outcome.await.unwrap().response.as_str(), log.count("could not renew the lease")), ("ch_1", 1));
 }
 
 #[tokio::test]
