@@ -2,6 +2,7 @@
 
 import { Readable } from 'node:stream';
 import { promisify } from 'node:util';
+import addressparser from 'nodemailer/lib/addressparser';
 import MailComposer from 'nodemailer/lib/mail-composer';
 import SMTPConnection from 'nodemailer/lib/smtp-connection';
 import type pg from 'pg';
@@ -39,8 +40,11 @@ export async function attemptMail(pool: pg.Pool, jobId: string, mail: Mail) {
   const fields = { from: 'shop@example.com', to: mail.to, subject: 'Your order', text: mail.text };
   const composed = new MailComposer(fields).compile();
   const envelope = composed.getEnvelope();
-  // Nodemailer reports success if the server accepts any of the recipients.
-  if (envelope.to.length !== 1) throw new Error('an email needs exactly one recipient; enqueue a job for each');
+  // Nodemailer reports success if the server accepts any of the recipients, and its parser drops stray text.
+  const written = /^(?:[^<]*<(\S+)>|(\S+))$/.exec(mail.to);
+  if (!written || envelope.to.length !== 1 || addressparser(mail.to)[0].address !== (written[1] ?? written[2])) {
+    throw new Error('an email needs exactly one valid recipient, as address or Name <address>');
+  }
   const message = await composed.build();
   // The request is the job's arguments, because the rendered message differs on a retry.
   return attempt(pool, 'mail', 'send-mail:v1', jobId, mail, () => send(envelope, message));

@@ -146,16 +146,16 @@ def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) 
     assert not mailbox.accepted
 
 
-@pytest.mark.parametrize(
-    ("deliver", "to"),
-    [
-        (nodemailer, "ada@example.com <ada@example.com>"),  # It counts two recipients in the other forms.
-        (smtplib, "ada@example.com <ada@example.com>"),
-        (smtplib, "Ada@example.com <ada@example.com>"),
-        (smtplib, "ada@example.com [ada@example.com]"),
-    ],
-    indirect=["deliver"],
-)
-def test_repeated_address_is_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
-    assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) == "completed"
-    assert len(mailbox.accepted) == 1
+@pytest.mark.parametrize("form", ["{}", "Ada <{}>"])
+def test_stray_character_never_changes_the_address(deliver: Deliver, mailbox: Mailbox, form: str) -> None:
+    for mark in [*' \t"()<>[]:;,\\@\N{NO-BREAK SPACE}', "(x)"]:
+        for address in f"ada@example.com{mark}.au", f"ada{mark}b@example.com":
+            deliver(uuid.uuid4().hex, MAIL | {"to": form.format(address)})
+            assert [envelope.rcpt_tos for envelope in mailbox.accepted] in ([], [[address]])
+            mailbox.accepted.clear()
+
+
+@pytest.mark.parametrize("name", ["Ada", "A. Lovelace", '"Lovelace, Ada"', "Adá", "ada@example.com"])
+def test_recipient_can_have_a_name(deliver: Deliver, mailbox: Mailbox, name: str) -> None:
+    assert deliver(uuid.uuid4().hex, MAIL | {"to": f"{name} <ada@example.com>"}) == "completed"
+    assert [envelope.rcpt_tos for envelope in mailbox.accepted] == [["ada@example.com"]]
