@@ -91,7 +91,8 @@ def attempt(
     and written the same rows, so insert them with ON CONFLICT DO NOTHING. Such a run logs a warning.
 
     The lease is renewed while `fn` runs. If you pass a psycopg or asyncpg connection, the renewals use it, so `fn`
-    must not. `wait_timeout` is how long to wait for a transaction that holds the key; None uses the database's setting.
+    must not. With a SQLAlchemy session, they use its engine, so a role or access mode that a session hook sets does not
+    apply. `wait_timeout` is how long to wait for a transaction that holds the key; None uses the database's setting.
 
     Commit immediately before the call; with SQLAlchemy, even reading an attribute of the current user can begin a
     transaction. With Django's ATOMIC_REQUESTS, decorate the view with `transaction.non_atomic_requests`.
