@@ -1,5 +1,6 @@
 """Read-only servers and conflicts, in the set-ups that tests/sweep lacks."""
 
+import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -10,6 +11,7 @@ import sqlalchemy
 from attempt_support import until
 from django.db import connections
 from outage_support import POOL_SIZE, WAITING, outage, worker  # noqa: F401
+from pg_idempotency._database import reconnect
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from test_attempt_outage import ASYNC_SESSION, BOOKED, SESSION, assert_stored, book, endings, on, state
@@ -121,22 +123,27 @@ def test_rejected_claim_costs_about_one_connection(case, outage, caller):
 
 
 @on("django pool")
-def test_rejected_claim_costs_one_connection_of_the_pool_of_django(worker, outage):
+def test_pool_of_django_heals_after_one_claim_and_later_ones_cost_one_connection(worker, outage):
     pool = connections["default"].pool
     if not hasattr(pool, "drain"):
         pytest.skip("psycopg_pool 3.3 has added drain()")
+
+    def opened_by_rejected_claim():
+        pool.pop_stats()
+        with pytest.raises(Exception, match="read-only"):
+            worker.attempt(never, "book:v1")
+        until(lambda: pool.get_stats()["pool_available"] == POOL_SIZE)
+        return pool.get_stats()["connections_num"]
+
     outage.begin_read_only()
     pool.drain()
     until(lambda: pool.get_stats()["pool_available"] == POOL_SIZE)
-    pool.pop_stats()
-    with pytest.raises(Exception, match="read-only"):
-        worker.attempt(never, "book:v1")
-    until(lambda: pool.get_stats()["pool_available"] == POOL_SIZE)
-    assert pool.get_stats()["connections_num"] == 1
+    assert [opened_by_rejected_claim() for _ in range(3)] == [POOL_SIZE, 1, 1]
 
 
-@pytest.mark.parametrize(("between", "during"), [(between, during) for between in range(3) for during in range(3)])
-def test_stale_pool_of_a_session_never_gives_record_a_read_only_connection(case, outage, between, during):
+@pytest.mark.parametrize("stale", [1, 2, 3])
+@pytest.mark.parametrize(("between", "during"), list(itertools.product(range(3), repeat=2)))
+def test_record_gets_no_stale_connection_after_a_rejected_claim(case, outage, stale, between, during):
     """Reads between and during the jobs decide which connection of the pool each step gets."""
     (engine, fill), called = full_engine(3), []
 
@@ -153,8 +160,9 @@ def test_stale_pool_of_a_session_never_gives_record_a_read_only_connection(case,
             return key
 
     outage.begin_read_only()
-    assert not deliver("early")
     fill()
+    assert not deliver("early")
+    read(stale)
     outage.end()
     stored = [(deliver(key), read(between))[0] for key in "abcdef"]
     engine.dispose()
@@ -175,6 +183,15 @@ def test_route_replaces_its_whole_pool_to_store_an_outcome(case, outage, stateme
     assert (case.serve("flask", attempt_pool=engine)().status, case.find()) == (201, "completed")
     assert statements.errors == ["25006"]
     engine.dispose()
+
+
+@on("django", SESSION)
+def test_probe_waits_for_a_standby_that_rejects_serializable(worker, outage, logged, monkeypatch):
+    probe = reconnect._PROBE
+    monkeypatch.setattr(reconnect, "_PROBE", "DO $$ BEGIN RAISE feature_not_supported; END $$")
+    outage.on_wait = lambda: monkeypatch.setattr(reconnect, "_PROBE", probe)
+    assert_stored(worker, "record", book(worker, "record", lambda: None))
+    assert len(logged(WAITING)) == 1
 
 
 @on(SESSION)

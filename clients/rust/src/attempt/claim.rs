@@ -34,7 +34,7 @@ pub(super) async fn own(
     result: oneshot::Sender<Result<Claim, Error>>,
     reports: Reports,
 ) {
-    let claim = poll(&mut owner, &fingerprint, || result.is_closed()).await;
+    let claim = poll(&config, &mut owner, &fingerprint, || result.is_closed()).await;
     if let Ok(Claim::Acquired(attempt)) = &claim {
         let attempt = attempt.clone();
         let _ = result.send(claim);
@@ -50,10 +50,15 @@ pub(super) async fn own(
 }
 
 /// Retries `claim` with backoff for up to `wait_timeout`, because `begin_attempt` does not wait for a lease.
-async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bool) -> Result<Claim, Error> {
+async fn poll(
+    config: &Config,
+    owner: &mut Owner,
+    fingerprint: &str,
+    is_canceled: impl Fn() -> bool,
+) -> Result<Claim, Error> {
     let (start, mut pause) = (Instant::now(), FIRST_POLL);
     loop {
-        let result = claim(owner, fingerprint).await;
+        let result = claim(config, owner, fingerprint).await;
         let remaining = owner.key.options.wait_timeout.unwrap_or_default().saturating_sub(start.elapsed());
         if !matches!(result, Err(Error::InProgress(_))) || remaining.is_zero() || is_canceled() {
             return result;
@@ -65,9 +70,10 @@ async fn poll(owner: &mut Owner, fingerprint: &str, is_canceled: impl Fn() -> bo
 }
 
 /// Calls `begin_attempt` once. If that acquires the key, also finds out whether an earlier run may have acted.
-async fn claim(owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
+async fn claim(config: &Config, owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
-    let row = owner.run_claim(|| statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT)).await?;
+    let begin = || statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT);
+    let row = owner.run_claim(&config.is_read_only, begin).await?;
     if !statements::is_acquired(&row) {
         match statements::require_finished(&row) {
             Err(Error::OutcomeUnknown(_)) if !owner.needs_reconciliation().await? => return Ok(Claim::FinalUnknown),

@@ -23,7 +23,12 @@ pub(crate) async fn acquire_writable(pool: &PgPool) -> Result<PoolConnection<Pos
     let mut connection = pool.acquire().await?;
     // FOR UPDATE locks nothing here, but makes Pgpool-II send this to the primary, as it does the writes.
     let probe = "SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE";
-    if connection.fetch_one(probe).await?.try_get::<&str, _>(0)? == "on" {
+    let is_read_only = match connection.fetch_one(probe).await.map_err(Error::from) {
+        // A standby rejects every query at SERIALIZABLE.
+        Err(error) if error.has_sqlstate("0A000") => true,
+        row => row?.try_get::<&str, _>(0)? == "on",
+    };
+    if is_read_only {
         connection.close_on_drop();
         return Err(Error::Unavailable(Detail::new("the database is read-only")));
     }

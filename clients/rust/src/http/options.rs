@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -52,6 +53,8 @@ pub(crate) struct Config {
     pub attempt_timeout: Duration,
     pub attempt_pool: Option<PgPool>,
     pub derived_pool: DerivedPool,
+    /// True from a claim that a read-only server has rejected until one that acquires its key.
+    pub is_read_only: Arc<AtomicBool>,
     /// The warnings that have been logged, with their routes.
     pub warned: Arc<Mutex<HashSet<(String, String)>>>,
 }
@@ -81,6 +84,7 @@ impl Config {
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             attempt_pool: None,
             derived_pool: DerivedPool::default(),
+            is_read_only: Arc::default(),
             warned: Arc::default(),
         }
     }

@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use futures_util::future::try_join_all;
 use pg_idempotency::axum::{CurrentAttempt, IdempotencyLayer, Mode};
 use pg_idempotency::{Completion, Error, Failure, attempt};
-use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
+use sqlx::{Executor, PgPool};
 use tokio::net::TcpSocket;
 
 use crate::support::{Database, Log, app, insert, key, keyed, send};
@@ -123,16 +123,33 @@ async fn claim_does_not_return_a_read_only_connection_to_the_pool() {
 }
 
 #[tokio::test]
-async fn rejected_claim_of_a_route_closes_only_two_connections() {
-    let database = Database::new(6).await;
-    for mut connection in try_join_all((0..6).map(|_| database.pool.acquire())).await.unwrap() {
-        sqlx::query("SET default_transaction_read_only = on").execute(&mut *connection).await.unwrap();
-        connection.return_to_pool().await;
-    }
-    let app = app(async || StatusCode::CREATED, database.attempt_layer().attempt_pool(database.pool.clone()));
-    for status in [503, 503, 503, 201] {
-        assert_eq!(send(&app, keyed("k")).await.status, status);
-    }
+async fn route_heals_a_stale_pool_but_closes_one_connection_per_claim_of_a_read_only_server() {
+    let database = Database::new(4).await;
+    let (pool, writable) = (&database.pool, (*database.pool.connect_options()).clone());
+    let fill_read_only = async || {
+        pool.set_connect_options(writable.clone().options([("default_transaction_read_only", "on")]));
+        for mut connection in try_join_all((0..4).map(|_| pool.acquire())).await.unwrap() {
+            connection.execute("SET default_transaction_read_only = on").await.unwrap();
+            connection.return_to_pool().await;
+        }
+    };
+    let app = app(async || StatusCode::CREATED, database.attempt_layer().attempt_pool(pool.clone()));
+    let statuses = async |key, count| {
+        let mut statuses = Vec::new();
+        for _ in 0..count {
+            statuses.push(send(&app, keyed(key)).await.status);
+        }
+        statuses
+    };
+    fill_read_only().await;
+    assert_eq!(statuses("first", 1).await, [503]);
+    fill_read_only().await;
+    pool.set_connect_options(writable.clone());
+    assert_eq!(statuses("first", 5).await, [503, 503, 503, 503, 201]);
+
+    fill_read_only().await;
+    pool.set_connect_options(writable.clone());
+    assert_eq!(statuses("second", 1).await, [201]);
 }
 
 #[tokio::test]

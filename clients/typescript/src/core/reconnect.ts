@@ -37,14 +37,15 @@ export function* backoff(end: number, maxMs: number): Generator<number> {
   for (let ms = 10, left; (left = end - performance.now()) > 0; ms *= 1.2) yield Math.min(ms, maxMs, left);
 }
 
-/** Throws if the transaction's connection is dead or read-only. Takes no snapshot, so the isolation level can be set. */
+/** Throws if the transaction's connection is dead or read-only. SHOW takes no snapshot, so `record` can set its level. */
 export async function requireWritable(query: Query): Promise<void> {
   const isOn = async (text: string) => Object.values((await query(text, []))[0] ?? {}).includes('on');
   // Pgpool-II counts SET as a write. Otherwise, it would take a snapshot for SHOW, and could send it to a standby.
   await query("SET LOCAL pg_idempotency.probe = 'on'", []);
   if (!(await isOn('SHOW transaction_read_only'))) return;
-  // With disable_load_balance_on_write changed, it does so anyway. It always sends FOR UPDATE to the primary.
-  if (!(await isOn("SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE"))) return;
+  // If disable_load_balance_on_write is changed, only FOR UPDATE is sure to reach the primary. At SERIALIZABLE, a standby
+  // rejects that query.
+  if (!(await isOn("SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE").catch(() => true))) return;
   throw Object.assign(new Error('the database is read-only'), { code: '25006' });
 }
 

@@ -27,11 +27,10 @@ export class Result<T> {
 }
 
 // A copy of release 0.13.0 or earlier does not mark its class, and its refusal must not be stored as a success.
-shareClass(
-  Result,
-  'result',
-  (value) => value.constructor?.name === 'Result' && Object.keys(value).sort().join() === 'httpStatus,refused,response',
-);
+shareClass(Result, 'result', (value) => {
+  const name = (Object.getPrototypeOf(value) as object | null)?.constructor?.name;
+  return name === 'Result' && Object.keys(value).sort().join() === 'httpStatus,refused,response';
+});
 
 /** A finished request. `response` is decoded from JSON, on the first call as well as on a replay. */
 export interface Outcome<T> {

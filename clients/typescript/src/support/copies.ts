@@ -18,7 +18,9 @@ export function shareClass(type: { prototype: object }, name: string, isUnmarked
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
       if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value);
-      return typeof value === 'object' && value !== null && (mark in value || Boolean(isUnmarked?.(value)));
+      if (typeof value !== 'object' || value === null) return false;
+      // The prototype has the mark. A proxy could claim any member of its own, or throw when one is read.
+      return mark in (Object.getPrototypeOf(value) ?? {}) || Boolean(isUnmarked?.(value));
     },
   });
 }

@@ -193,6 +193,15 @@ test('record runs if a load balancer sends SHOW to a standby despite the SET', a
   assert.deepEqual([state, record.mock.callCount(), warnings], ['completed', 1, []]);
 });
 
+test('record waits for a standby that rejects the queries of a serializable transaction', async (t) => {
+  const { pool, call } = await setUp(t);
+  const driver = fromDrizzle(drizzle(pool));
+  const ofStandby = ["SELECT 'on'", "SELECT fail('0A000')"];
+  const standby = (query) => (text, values) => query((/read_only/.test(text) && ofStandby.shift()) || text, values);
+  const database = { transaction: (work) => driver.transaction((tx, query) => work(tx, standby(query))) };
+  assert.deepEqual([(await call(() => 'paid', { record() {} }, database)).state, ofStandby], ['completed', []]);
+});
+
 test('a rejected claim costs attempt() one connection, and a route two', async (t) => {
   const { proxy, pool, call } = await setUp(t);
   proxy.switchOver(true);
