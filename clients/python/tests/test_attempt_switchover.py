@@ -169,6 +169,26 @@ def test_record_gets_no_stale_connection_after_a_rejected_claim(case, outage, st
     assert [key for key in stored if key] == called and len(called) >= 3
 
 
+@pytest.mark.parametrize("reads", range(3))
+def test_running_job_stores_its_outcome_after_other_claims_were_rejected(case, outage, reads):
+    engine, fill = full_engine(3)
+
+    def switch_over(_):
+        outage.begin_read_only()
+        engine.dispose()
+        fill()
+        with pytest.raises(sqlalchemy.exc.InternalError):
+            package.attempt(Session(engine), case.scope, "book:v1", "other", {}, never)
+        engine.connect().close()
+        outage.end()
+        for _ in range(reads):
+            engine.connect().close()
+
+    outcome = package.attempt(Session(engine), case.scope, "book:v1", "k", {}, switch_over, record=lambda *_: None)
+    engine.dispose()
+    assert outcome.state == "completed"
+
+
 def test_route_replaces_its_whole_pool_to_store_an_outcome(case, outage, statements):
     engine, fill = full_engine(5)
 

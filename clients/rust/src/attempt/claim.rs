@@ -73,7 +73,7 @@ async fn poll(
 async fn claim(config: &Config, owner: &mut Owner, fingerprint: &str) -> Result<Claim, Error> {
     let (key, sent) = (&owner.key, Instant::now());
     let begin = || statements::begin_attempt(key, fingerprint, Some(&owner.token), CLAIM_WAIT);
-    let row = owner.run_claim(&config.is_read_only, begin).await?;
+    let row = owner.run_claim(&config.has_rejected_claim, begin).await?;
     if !statements::is_acquired(&row) {
         match statements::require_finished(&row) {
             Err(Error::OutcomeUnknown(_)) if !owner.needs_reconciliation().await? => return Ok(Claim::FinalUnknown),

@@ -247,24 +247,24 @@ impl Owner {
         reconnecting(&self.pool, || async { self.run_on(self.pool.acquire().await?, statement()).await }).await
     }
 
-    /// Like `run`, for a route's claim. `is_read_only` notes whether the server has rejected the route's latest new key.
-    /// If so, a rejection is not retried, because each claim would close all connections of the pool.
+    /// Like `run`, for a route's claim. `was_rejected` notes whether a read-only server has rejected the route's
+    /// latest new key. If so, a rejection is not retried, because each claim would close all connections of the pool.
     pub async fn run_claim(
         &self,
-        is_read_only: &AtomicBool,
+        was_rejected: &AtomicBool,
         statement: impl Fn() -> Statement,
     ) -> Result<PgRow, Error> {
         let send = || async {
             match self.run_on(self.pool.acquire().await?, statement()).await {
                 // The inner error ends the retries.
-                Err(error) if error.is_read_only() && is_read_only.load(Relaxed) => Ok(Err(error)),
+                Err(error) if error.is_read_only() && was_rejected.load(Relaxed) => Ok(Err(error)),
                 result => result.map(Ok),
             }
         };
         let result = reconnecting(&self.pool, send).await.and_then(|result| result);
         match &result {
-            Ok(row) if is_acquired(row) => is_read_only.store(false, Relaxed),
-            Err(error) if error.is_read_only() => is_read_only.store(true, Relaxed),
+            Ok(row) if is_acquired(row) => was_rejected.store(false, Relaxed),
+            Err(error) if error.is_read_only() => was_rejected.store(true, Relaxed),
             _ => {}
         }
         result

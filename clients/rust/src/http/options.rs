@@ -54,7 +54,7 @@ pub(crate) struct Config {
     pub attempt_pool: Option<PgPool>,
     pub derived_pool: DerivedPool,
     /// True from a claim that a read-only server has rejected until one that acquires its key.
-    pub is_read_only: Arc<AtomicBool>,
+    pub has_rejected_claim: Arc<AtomicBool>,
     /// The warnings that have been logged, with their routes.
     pub warned: Arc<Mutex<HashSet<(String, String)>>>,
 }
@@ -84,7 +84,7 @@ impl Config {
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             attempt_pool: None,
             derived_pool: DerivedPool::default(),
-            is_read_only: Arc::default(),
+            has_rejected_claim: Arc::default(),
             warned: Arc::default(),
         }
     }

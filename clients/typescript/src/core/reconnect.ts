@@ -43,8 +43,8 @@ export async function requireWritable(query: Query): Promise<void> {
   // Pgpool-II counts SET as a write. Otherwise, it would take a snapshot for SHOW, and could send it to a standby.
   await query("SET LOCAL pg_idempotency.probe = 'on'", []);
   if (!(await isOn('SHOW transaction_read_only'))) return;
-  // If disable_load_balance_on_write is changed, only FOR UPDATE is sure to reach the primary. At SERIALIZABLE, a standby
-  // rejects that query.
+  // If disable_load_balance_on_write is changed, only FOR UPDATE is sure to reach the primary. If that query fails, as
+  // it does on a standby at SERIALIZABLE, the result of SHOW stands.
   if (!(await isOn("SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE").catch(() => true))) return;
   throw Object.assign(new Error('the database is read-only'), { code: '25006' });
 }

@@ -11,7 +11,7 @@ from sqlalchemy.exc import UnboundExecutionError
 
 from .._database.drivers import current_session, is_postgresql_dialect
 from .._database.reconnect import is_read_only
-from .._database.stale_pools import note_acquired_claim, note_rejection
+from .._database.stale_pools import replace_after_rejection
 from .._database.statements import Call, Row
 from ..errors import ConfigurationError, setup_error
 from .pool import Link, LoopPool, Pool, async_link, link
@@ -90,21 +90,17 @@ class EngineSource:
     def _borrow(self, call: Call) -> Row:
         """Runs one call in autocommit mode, on a connection from the engine's pool."""
         placeholder = "$n" if self._engine.dialect.paramstyle == "numeric_dollar" else "%s"
-        is_claim = call.function == "begin_attempt"
         with connecting():
             connection = self._engine.connect()
         with connection:
             connection.connection.commit()  # The application's hooks may have begun a transaction.
             connection.execution_options(isolation_level="AUTOCOMMIT")
             try:
-                row = cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
+                return cast(Row, connection.exec_driver_sql(*call.render(cast(Any, placeholder))).one())
             except Exception as error:
                 if is_read_only(error):
-                    note_rejection(self._engine.pool, is_claim=is_claim)
+                    replace_after_rejection(self._engine.pool, is_claim=call.function == "begin_attempt")
                 raise
-        if is_claim and row[0] == "acquired":
-            note_acquired_claim(self._engine.pool)
-        return row
 
 
 def _engine(source: Any) -> Engine:

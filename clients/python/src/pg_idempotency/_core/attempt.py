@@ -168,7 +168,6 @@ class Run:
             require_finished(row[0], row[7])
             return Outcome.of(row)
         try:
-            self._reconnector.note_acquired_claim()
             await lease.prepare(self.send, row)
         except Exception:
             await self.release_unstarted()

@@ -10,7 +10,7 @@ from .._support.blocking import resolved
 from .._support.private_names import free_geventpool_slot
 from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_lost, sqlstate
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
-from .stale_pools import note_acquired_claim, note_rejection
+from .stale_pools import replace_after_rejection, replace_if_mixed
 
 _TOO_MANY_CONNECTIONS, _FEATURE_NOT_SUPPORTED = "53300", "0A000"
 # FOR UPDATE locks nothing here, but makes Pgpool-II send these to the primary, as it does the writes.
@@ -46,13 +46,6 @@ class Reconnector:
         """psycopg's pool, or None. Other backends, such as django-db-geventpool, have a different `pool`."""
         pool = getattr(self._database.connection, "pool", None) if isinstance(self._database, Django) else None
         return pool if is_instance(pool, "psycopg_pool", "ConnectionPool") else None
-
-    @property
-    def _replaceable_pool(self) -> Any:
-        """The pool of the claim's connection, or None if its connections cannot be replaced together."""
-        if isinstance(self._database, SqlAlchemy | AsyncSqlAlchemy):
-            return self._database.engine.pool
-        return pool if hasattr(pool := self.django_pool, "drain") else None  # psycopg_pool 3.3 has added it.
 
     def in_transaction(self) -> bool:
         """Unlike the driver's method, this does not make Django connect."""
@@ -92,19 +85,16 @@ class Reconnector:
         database = self._database
         try:
             if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
+                replace_if_mixed(database.engine.pool)
                 row = await self._run_sync(partial(_probe_sqlalchemy, engine_of_claim=database.engine))
             else:
                 row = database.execute(_PROBE)
         except Exception as error:
-            if sqlstate(error) != _FEATURE_NOT_SUPPORTED:  # A standby rejects every query at SERIALIZABLE.
-                raise
-            row = ("on",)
+            if sqlstate(error) == _FEATURE_NOT_SUPPORTED:  # A standby rejects every query at SERIALIZABLE.
+                raise _ReadOnlyError("the database is a standby") from error
+            raise
         if row[0] == "on":
             raise _ReadOnlyError("the database is read-only")
-
-    def note_acquired_claim(self) -> None:
-        if pool := self._replaceable_pool:
-            note_acquired_claim(pool)
 
     async def discard(self, failure: Exception, *, is_claim: bool = False) -> None:
         """Makes the ORM take another connection for its next statement. A claim costs about one new connection."""
@@ -129,12 +119,16 @@ class Reconnector:
 
     async def _replace_read_only_connections(self, is_claim: bool) -> None:
         """A pool considers them healthy, and would keep them after the address leads to the new primary."""
-        is_replaced = (pool := self._replaceable_pool) and note_rejection(pool, is_claim=is_claim)
         if isinstance(self._database, SqlAlchemy | AsyncSqlAlchemy):
             await self._run_sync(_invalidate_bound_connection)
-        elif hasattr(raw := self._database.connection.connection, "invalidate"):
+            replace_after_rejection(self._database.engine.pool, is_claim=is_claim)
+            return
+        # psycopg_pool 3.3 has added drain().
+        if hasattr(self.django_pool, "drain") and replace_after_rejection(self.django_pool, is_claim=is_claim):
+            return
+        if hasattr(raw := self._database.connection.connection, "invalidate"):
             raw.invalidate(soft=True)  # With django-db-connection-pool, close() would return it to the pool.
-        elif raw and not is_replaced:
+        elif raw:
             raw.close()
 
     async def _run_sync(self, function: Callable[[Any], object]) -> Any:
