@@ -145,3 +145,45 @@ SELECT format(line, n)
 SELECT purge_idempotency_batch(1000);
 SELECT rename_subscriber('old name', 'new name');
 SELECT message_id, accepted_at > now() - interval '1 day' AS is_from_the_commit FROM accepted_message WHERE subscriber = 'new name' ORDER BY 1;
+
+-- Every call that finishes a record notes its transaction, on both access paths. Each call is the only one in a prepared
+-- transaction, which always counts as late. In a call, $1 is the scope, and $2 is the fencing token or a message ID.
+CREATE FUNCTION t.echo(jsonb) RETURNS jsonb RETURN $1;
+CREATE FUNCTION t.refuse(jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$ BEGIN RAISE 'sold out'; END $$;
+SELECT FROM configure_operation('a:v1', '{"save_refusals": true}');
+INSERT INTO account VALUES (2, 1000);
+CREATE TABLE t.call AS
+    SELECT row_number() OVER (ORDER BY scope, place) AS n, scope, path, call
+      FROM (VALUES ('1', 'auto'), ('2', 'spi')) AS p (scope, path), unnest(ARRAY[
+        $$debit_once($1::bigint, 'a', 1)$$, $$debit_request($1::bigint, 'b', 1)$$, $$consume_once($1, $2, $1::bigint, 1)$$,
+        $$accept_message($1, 'a')$$, $$accept_message($1, 'b', NULL, '1 hour')$$,
+        $$accept_messages($1, '{c,d}')$$, $$accept_messages($1, '{a,e}')$$, $$accept_messages($1, '{f,g}', NULL, '1 hour')$$,
+        $$consume_batch($1, '{h,i}', NULL, 't.echo(jsonb)')$$,
+        $$run_once($1, 'a:v1', 'a', '1', 't.echo(jsonb)')$$, $$run_once($1, 'a:v1', 'b', '1', 't.refuse(jsonb)')$$,
+        $$run_sql_once($1, 'a:v1', 'c', '1', 'SELECT 1')$$,
+        $$reserve_request($1, 'a:v1', 'd', '1') AS r, complete_request(to_jsonb(r.state))$$,
+        $$reserve_request($1, 'a:v1', 'e', '1') AS r, refuse_request($1, 'a:v1', 'e', to_jsonb(r.state))$$,
+        $$abandon_request($1, 'a:v1', 'f')$$, $$abandon_request($1, 'debit:v1', 'c')$$, $$abandon_request($1, 'accept:v1', 'j')$$,
+        $$complete_attempt($1, 'a:v1', 'running 1', $2, '1')$$, $$refuse_attempt($1, 'a:v1', 'running 2', $2, '1')$$,
+        $$reconcile_attempt($1, 'a:v1', 'released 1', 'completed', 'checked', '1')$$,
+        $$reconcile_attempt($1, 'a:v1', 'released 2', 'refused', 'checked', '1')$$,
+        $$reconcile_attempt($1, 'a:v1', 'released 3', 'abandoned', 'checked')$$,
+        $$abandon_request($1, 'a:v1', 'released 4')$$]) WITH ORDINALITY AS c (call, place);
+SELECT count(begin_attempt(scope, 'a:v1', key, '1', '1 hour', md5('')::uuid))
+  FROM t.call, substring(call FROM '(?:running|released) \d') AS key WHERE key IS NOT NULL;
+SELECT count(release_attempt(scope, operation, request_key, token)) FROM idempotency_record WHERE request_key ~ '^released';
+CREATE TABLE t.made (n bigint, transaction_id xid DEFAULT pg_current_xact_id()::xid);
+CREATE PROCEDURE t.make(number bigint) LANGUAGE plpgsql AS $$
+DECLARE
+    c t.call := (SELECT c FROM t.call AS c WHERE n = number);
+BEGIN
+    PERFORM set_config('idempotency.table_access', c.path, true);
+    EXECUTE 'SELECT FROM ' || c.call USING c.scope, md5('')::uuid;
+    INSERT INTO t.made VALUES (number);
+END $$;
+\set ECHO none
+SELECT 'BEGIN', format('CALL t.make(%s)', n), $$PREPARE TRANSACTION 'idempotency late'$$, $$COMMIT PREPARED 'idempotency late'$$
+  FROM t.call ORDER BY n \gexec
+\set ECHO all
+SELECT path, call AS not_noted FROM t.call NATURAL LEFT JOIN t.made
+ WHERE NOT EXISTS (SELECT FROM idempotency_late_transaction AS l WHERE l.transaction_id = made.transaction_id) ORDER BY n;
