@@ -75,3 +75,9 @@ permutation f_rc f_begin s_claim f_commit total
 permutation o_rc o_renew s_claim o_commit s_claim total
 permutation f_rc f_claim s_begin f_commit total
 permutation s_rr s_look f_begin s_claim s_commit total
+# The previous owner waits for a claim as it does for a takeover, and a claim skips an attempt that is being completed.
+permutation f_rc f_claim o_renew f_commit total
+permutation f_rc f_claim o_complete f_commit total
+permutation f_rc f_claim o_complete f_rollback total
+permutation o_rc o_complete s_claim o_commit s_claim total
+permutation f_rc f_claim s_begin f_rollback total

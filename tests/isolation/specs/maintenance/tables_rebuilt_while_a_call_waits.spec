@@ -7,6 +7,7 @@ setup
     INSERT INTO account VALUES (1, 1000);
     SELECT debit_once(1, 'old', 1) ->> 'balance' AS balance, consume_once('s', '00000000-0000-0000-0000-000000000002', 1, 1) AS credited,
            (SELECT state FROM run_sql_once('s', 'test:v1', 'old', '[]', 'SELECT 1')) AS state;
+    CREATE FUNCTION echo(jsonb) RETURNS jsonb RETURN $1;
     CREATE FUNCTION told(statement text) RETURNS text LANGUAGE plpgsql AS $$
     DECLARE result text;
     BEGIN
@@ -18,7 +19,7 @@ setup
 }
 teardown
 {
-    DROP FUNCTION told;
+    DROP FUNCTION told, echo;
     DROP INDEX IF EXISTS extra;
     DELETE FROM request_result;
     DELETE FROM processed_message;
@@ -46,6 +47,8 @@ step c_debit { SELECT told($$SELECT debit_once(1, 'k', 100)$$); }
 step c_message { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)$$); }
 step c_request { SELECT told($$SELECT state FROM run_sql_once('s', 'test:v1', 'k', '[]', 'SELECT 1')$$); }
 step c_accept { SELECT told($$SELECT accept_message('s', 'k')$$); }
+step c_accept_many { SELECT told($$SELECT string_agg(verdict, ' ') FROM accept_messages('s', ARRAY['j', 'k'])$$); }
+step c_consume_batch { SELECT told($$SELECT string_agg(verdict, ' ') FROM consume_batch('s', ARRAY['j', 'k'], NULL, 'echo(jsonb)')$$); }
 step c_reserve { SELECT told($$SELECT r.state || ' ' || c.state FROM reserve_request('s', 'test:v1', 'k', '[]') AS r, complete_request('s', 'test:v1', 'k', '1') AS c$$); }
 step c_abandon { SELECT told($$SELECT state FROM abandon_request('s', 'test:v1', 'k')$$); }
 step c_done { SELECT 'done' AS c; }
@@ -82,6 +85,8 @@ permutation c_long h_begin h_debit c_debit(d_reindex_results) d_reindex_results 
 permutation c_long h_begin h_message c_message(d_reindex_messages) d_reindex_messages h_rollback d_done c_done total
 permutation c_long h_begin h_request c_request(d_reindex_records) d_reindex_records h_rollback d_done c_done total
 permutation c_long h_begin h_accept c_accept(d_reindex_accepted) d_reindex_accepted h_rollback d_done c_done total
+permutation c_long h_begin h_accept c_accept_many(d_reindex_accepted) d_reindex_accepted h_rollback d_done c_done total
+permutation c_long h_begin h_accept c_consume_batch(d_reindex_accepted) d_reindex_accepted h_rollback d_done c_done total
 permutation c_long h_begin h_request c_reserve(d_reindex_records) d_reindex_records h_rollback d_done c_done total
 permutation c_long h_begin h_request c_abandon(d_reindex_records) d_reindex_records h_rollback d_done c_done total
 # The same holds for a call without a timeout.

@@ -27,6 +27,7 @@ step w_commit { COMMIT; }
 
 session loser
 step l_call { SELECT message_id, verdict FROM accept_messages('s', ARRAY['b', 'a']); }
+step l_single { SELECT accept_message('s', 'b'); }
 
 session purger
 step p_close { SELECT pg_advisory_lock(4711); }
@@ -38,5 +39,7 @@ step total { SELECT message_id, message FROM accepted_message ORDER BY 1; }
 
 # The record is deleted, so the loser accepts the message.
 permutation p_close w_begin w_call l_call w_commit p_purge p_open total
+permutation p_close w_begin w_call l_single w_commit p_purge p_open total
 # The record is deleted and recreated with other content, so the loser reports a mismatch.
 permutation p_close w_begin w_call l_call w_commit p_purge w_other p_open total
+permutation p_close w_begin w_call l_single w_commit p_purge w_other p_open total

@@ -16,6 +16,7 @@ session consumer
 step c_begin { BEGIN; }
 step c_old { SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 1, 2); }
 step c_accept { SELECT accept_message('s', 'm'), accept_position('s', 'log', 1); }
+step c_batches { SELECT m.verdict, p.verdict FROM accept_messages('s', ARRAY['m', 'n']) AS m, accept_positions('s', 'log', ARRAY[1]) AS p; }
 step c_commit { COMMIT; }
 
 session owner
@@ -41,6 +42,7 @@ step renamed { SELECT accept_message('new', 'm') AS message, accept_position('ne
 
 permutation c_begin c_old o_begin o_stop c_commit o_import f_old o_commit again
 permutation c_begin c_old c_accept o_rename c_commit renamed
+permutation c_begin c_batches o_rename c_commit renamed
 # Renaming and importing fail at REPEATABLE READ, whose snapshot could miss the latest messages.
 permutation c_begin c_old o_one_snapshot c_commit o_rename o_commit
 permutation c_begin c_old o_one_snapshot c_commit o_import o_commit

@@ -27,6 +27,7 @@ session two
 step b_import { SELECT import_requests('pay:v1', 'TABLE old_key'); }
 step b_one { SELECT import_requests('pay:v1', 'SELECT * FROM old_key WHERE is_old(key)', 1); }
 step b_all { CALL import_all_requests('pay:v1', 'TABLE old_key', 2); }
+step b_all_slowly { CALL import_all_requests('pay:v1', 'SELECT * FROM old_key WHERE is_old(key)', 2); }
 step b_no_wait { SET idempotency.wait_timeout = 0; }
 step b_contract { SELECT FROM configure_operation('pay:v1', jsonb_build_object('wait_timeout', '10 ms')); }
 step b_serializable { SET default_transaction_isolation = serializable; }
@@ -62,3 +63,8 @@ permutation b_begin b_import a_import b_rollback a_import total
 permutation a_begin a_lock b_import a_commit b_import
 # If a call records the key that an import has selected, the import continues with the next key.
 permutation a_hold b_one c_first a_let total
+# The same races for the procedure: with a timeout, with another import, and with a call that records a selected key.
+permutation a_begin a_reserve b_contract b_all(*) b_begin b_commit a_rollback total
+permutation a_begin a_import b_all a_commit total
+permutation a_begin a_import b_all a_rollback total
+permutation a_hold b_all_slowly c_first a_let total

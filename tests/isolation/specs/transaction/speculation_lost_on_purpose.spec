@@ -67,6 +67,7 @@ step f_other { SELECT told($$SELECT debit_once(1, 'k', 99)$$); }
 step f_message { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)$$); }
 step f_request { SELECT told($$SELECT state || ' ' || replayed || ' ' || response FROM run_sql_once('s', 'test:v1', 'k', '[]', 'SELECT 2')$$); }
 step f_accept { SELECT told($$SELECT accept_message('s', 'm')$$); }
+step f_accept_many { SELECT told($$SELECT string_agg(verdict, ' ') FROM accept_messages('s', ARRAY['l', 'm'])$$); }
 step f_commit { COMMIT; }
 step f_rollback { ROLLBACK; }
 
@@ -81,6 +82,7 @@ permutation s_ever k_messages k_close s_message f_message k_open total
 permutation s_ever k_records k_close s_request f_request k_open total
 permutation s_ever k_accepted k_close s_accept f_accept k_open total
 permutation s_ever k_accepted k_close s_accept_many f_accept k_open total
+permutation s_long k_accepted k_close s_accept_many f_accept_many k_open total
 permutation s_ever k_records k_close s_abandon f_request k_open total
 permutation s_long k_records k_close s_request f_request k_open total
 permutation s_ever k_results k_close s_debit f_other k_open total
@@ -98,6 +100,8 @@ permutation s_ever k_close s_debit f_debit k_open total
 permutation s_ever k_close s_message f_message k_open total
 permutation s_ever k_close s_request f_request k_open total
 permutation s_ever k_close s_accept f_accept k_open total
+permutation s_ever k_close s_accept f_accept_many k_open total
+permutation s_ever k_close s_accept_many f_accept_many k_open total
 permutation s_long k_close s_request f_request k_open total
 permutation s_ever k_close s_debit f_other k_open total
 # If the slow session is then canceled, the fast one executes.

@@ -68,6 +68,7 @@ step c_abandon_debit { SELECT told($$SELECT state FROM abandon_request('1', 'deb
 step c_message { SELECT told($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)$$); }
 step c_accept { SELECT told($$SELECT accept_message('s', 'm')$$); }
 step c_accept_many { SELECT told($$SELECT string_agg(verdict, ' ') FROM accept_messages('s', ARRAY['l', 'm'])$$); }
+step c_consume_batch { SELECT told($$SELECT string_agg(verdict, ' ') FROM consume_batch('s', ARRAY['k', 'm'], NULL, 'pay(jsonb)')$$); }
 # Uses another key, which nobody holds.
 step c_other { SELECT told($$SELECT state || ' ' || replayed FROM run_sql_once('s', 'test:v1', 'other', '[]', 'SELECT 1', wait_timeout => '0')$$); }
 step c_done { SELECT 'done' AS c; }
@@ -82,7 +83,7 @@ permutation d_begin d_request h_request c_request_no c_run_no c_reserve_no c_aba
 permutation d_begin d_request h_request c_no c_request d_commit c_request total
 permutation d_begin d_result h_debit c_no c_debit c_abandon_debit d_rollback c_debit total
 permutation d_begin d_message h_message c_no c_message d_rollback c_message total
-permutation d_begin d_accepted h_accept c_no c_accept c_accept_many d_rollback c_accept c_accept_many total
+permutation d_begin d_accepted h_accept c_no c_accept c_accept_many c_consume_batch d_rollback c_accept c_accept_many c_consume_batch total
 # If the caller catches that error, its transaction can continue and commit.
 permutation d_begin d_request h_request c_begin c_request_no c_other c_commit d_rollback c_request_no total
 # The holder is blocked for longer than the timeout, so the caller fails with 55P03. A later retry replays.

@@ -62,4 +62,7 @@ permutation attempt commit
 permutation debit rollback debit
 permutation credit rollback stored
 permutation message rollback message
+permutation messages rollback messages
+permutation position rollback position
+permutation positions rollback positions
 permutation attempt rollback attempt

@@ -2,7 +2,7 @@
 
 setup
 {
-    INSERT INTO account VALUES (1, 1000);
+    INSERT INTO account VALUES (1, 1000), (2, 1000);
     DO $$ BEGIN
         PERFORM configure_operation(o, jsonb_build_object('wait_timeout', '0'))
            FROM unnest(ARRAY['debit:v1', 'consume:v1', 'accept:v1', 'impatient:v1']) AS o;
@@ -34,14 +34,23 @@ step consume { SELECT consume_once('s', md5('k')::uuid, 1, 5); }
 step message { SELECT accept_message('s', 'k'); }
 step batch { SELECT verdict FROM accept_messages('s', ARRAY['k']); }
 step position { SELECT accept_position('s', 'log', 1); }
+step positions { SELECT verdict FROM accept_positions('s', 'log', ARRAY[1, 2]); }
 step run { SELECT state FROM run_sql_once('s', 'impatient:v1', 'k', '1', 'SELECT 1'); }
 step reserve { SELECT state FROM reserve_request('s', 'impatient:v1', 'k', '1'); }
 step abandon { SELECT state FROM abandon_request('s', 'impatient:v1', 'k'); }
 step attempt { SELECT state FROM begin_attempt('s', 'impatient:v1', 'k', '1'); }
+step neighbors
+{
+    SELECT consume_once('t', md5('k')::uuid, 2, 5), accept_message('t', 'k'), accept_position('t', 'log', 1), debit_once(2, 'k', 5),
+           (run_sql_once('t', 'impatient:v1', 'k', '1', 'SELECT 1')).state AS scope,
+           (run_sql_once('s', 'other:v1', 'k', '1', 'SELECT 1', wait_timeout => '0')).state AS operation;
+}
 step argument_wins { SELECT state FROM reserve_request('s', 'impatient:v1', 'k', '1', '1 hour'); }
 step session_zero { SET idempotency.wait_timeout = 0; }
 step session_applies { SELECT state FROM reserve_request('s', 'plain:v1', 'k', '1'); }
 step contract_wins { SELECT state FROM reserve_request('s', 'patient:v1', 'k', '1'); }
 
-permutation debit(*) consume(*) message(*) batch(*) position(*) run(*) reserve(*) abandon(*) attempt(*) argument_wins commit
+permutation debit(*) consume(*) message(*) batch(*) position(*) positions(*) run(*) reserve(*) abandon(*) attempt(*) argument_wins commit
 permutation session_zero session_applies(*) contract_wins commit
+# Nobody holds the same key in another scope or operation, so these calls do not time out.
+permutation neighbors commit
