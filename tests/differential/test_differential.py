@@ -8,21 +8,29 @@ import os
 import pytest
 from harness.selection import LONG
 
-# schedules.py defines the workloads.
-DEBITS = ["debit_once", "debits_and_plain_sql"]
-MESSAGES = ["accept_message", "accept_messages"]
-WORKLOADS = [*DEBITS, *MESSAGES, "consume_once", "run_once", "mixed"]
-TIMEOUTS = {"no_timeout": "", "long_timeout": "1 hour", "zero_timeout": "0"}
-# With a timeout of 0, the SQL edition waits for a millisecond. That looks like a wait for an account, so only the
-# workloads without accounts have this timeout.
-NAMES = [f"{it}/{timeout}" for it in WORKLOADS for timeout in TIMEOUTS if timeout != "zero_timeout" or it in MESSAGES]
+# The number of schedules for each workload of workloads.py, at each level.
+SCHEDULES = {
+    "debit_once": 40,
+    "consume_once": 30,
+    "accept_message": 15,
+    "accept_messages": 45,
+    "positions": 30,
+    "requests": 30,
+    "attempts": 60,
+    "debits_and_plain_sql": 50,
+    "locked_table": 40,
+    "deleted_account": 40,
+    "mixed": 40,
+}
+LEVELS = ["read_committed", "repeatable_read", "serializable"]
 
 
 @pytest.mark.differential
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [f"{workload}/{level}" for workload in SCHEDULES for level in LEVELS])
 def test_differential(sh, start_server, name):
-    workload, timeout = name.split("/")
-    start_server(shared=True, template=True)
+    workload, level = name.split("/")
+    # Autovacuum's locks would look like waits, and its statistics would change plans.
+    start_server("autovacuum = off", shared=True, template=True)
     sh.once("psycopg", "setup_psycopg")
     code = """cd tests/differential
               for name in direct sql_path; do sql -c "CREATE DATABASE $name TEMPLATE extension"; done
@@ -30,7 +38,10 @@ def test_differential(sh, start_server, name):
               sql -c 'ALTER DATABASE sql_path SET idempotency.table_access = spi'
               sql -d sql_edition -f "$ROOT/sql/hosted/idempotency.sql"
               sql -d plain -f plain.sql
-              for name in direct sql_path sql_edition; do sql -d $name -v timeout="$2" -f contracts.sql; done
+              for name in direct sql_path sql_edition; do sql -d $name -f contracts.sql; done
               PYTHONPATH=$TOOLS/psycopg python3 -B compare.py "$@" """
-    implementations = ["direct", "sql_edition"] + ["plain"] * (workload in DEBITS)
-    sh.run(code, workload, TIMEOUTS[timeout], os.environ.get("SEED") or 0, 1500 if LONG else 150, *implementations)
+    # Hand-written SQL reads other rows, so it has other dependencies at SERIALIZABLE.
+    has_plain = workload.startswith("debit") and level != "serializable"
+    implementations = ["direct", "sql_edition"] + ["plain"] * has_plain
+    schedules = SCHEDULES[workload] * (10 if LONG else 1)
+    sh.run(code, workload, level.replace("_", " "), os.environ.get("SEED") or 0, schedules, *implementations)
