@@ -141,9 +141,10 @@ def test_pool_of_django_heals_after_one_claim_and_later_ones_cost_one_connection
     assert [opened_by_rejected_claim() for _ in range(3)] == [POOL_SIZE, 1, 1]
 
 
+@pytest.mark.parametrize("reads_in_session", [False, True])
 @pytest.mark.parametrize("stale", [1, 2, 3])
 @pytest.mark.parametrize(("between", "during"), list(itertools.product(range(3), repeat=2)))
-def test_record_gets_no_stale_connection_after_a_rejected_claim(case, outage, stale, between, during):
+def test_job_gets_no_stale_connection_after_a_rejected_claim(case, outage, reads_in_session, stale, between, during):
     """Reads between and during the jobs decide which connection of the pool each step gets."""
     (engine, fill), called = full_engine(3), []
 
@@ -154,6 +155,8 @@ def test_record_gets_no_stale_connection_after_a_rejected_claim(case, outage, st
         def call(_):
             called.append(key)
             read(during)
+            if reads_in_session:  # The outcome is then stored in this transaction, without a probe.
+                session.execute(sqlalchemy.text("SELECT"))
 
         with suppress(sqlalchemy.exc.InternalError), Session(engine) as session:
             package.attempt(session, case.scope, "book:v1", key, {}, call, record=lambda *_: None)

@@ -168,6 +168,7 @@ class Run:
             require_finished(row[0], row[7])
             return Outcome.of(row)
         try:
+            self._reconnector.replace_mixed_pool()
             await lease.prepare(self.send, row)
         except Exception:
             await self.release_unstarted()

@@ -80,12 +80,17 @@ class Reconnector:
         """Whether the error does not come from the database, like Celery's soft time limit."""
         return not (isinstance(error, IdempotencyError) or is_driver_error(error) or self.is_lost(error))
 
+    def replace_mixed_pool(self) -> None:
+        """Call this before steps that take several connections from SQLAlchemy's pool. Django keeps its connection."""
+        if isinstance(self._database, SqlAlchemy | AsyncSqlAlchemy):
+            replace_if_mixed(self._database.engine.pool)
+
     async def probe(self) -> None:
         """Raises an error if the next transaction would begin on a lost or read-only connection."""
         database = self._database
+        self.replace_mixed_pool()
         try:
             if isinstance(database, SqlAlchemy | AsyncSqlAlchemy):
-                replace_if_mixed(database.engine.pool)
                 row = await self._run_sync(partial(_probe_sqlalchemy, engine_of_claim=database.engine))
             else:
                 row = database.execute(_PROBE)

@@ -37,7 +37,7 @@ def replace_after_rejection(pool: Any, *, is_claim: bool) -> bool:
 
 
 def replace_if_mixed(sqlalchemy_pool: object) -> None:
-    """After a rejected claim, `record` could get a read-only connection although the probe has got a writable one."""
+    """After a rejected claim, one writable connection proves nothing about those of a callback, renewal or `record`."""
     if sqlalchemy_pool in _possibly_mixed:
         invalidate_pool(sqlalchemy_pool)
         _possibly_mixed.discard(sqlalchemy_pool)
