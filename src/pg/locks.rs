@@ -30,6 +30,16 @@ pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Like [`while_unchanged`], but returns `None` without running `f` if the lock is not available at once.
+pub fn while_locked_nowait<T>(table: Oid, f: impl FnOnce() -> T) -> Option<T> {
+    let mode = pg_sys::AccessShareLock as i32;
+    // SAFETY: any OID can be locked, whether or not the relation exists.
+    let result = unsafe { pg_sys::ConditionalLockRelationOid(table, mode) }.then(f)?;
+    // SAFETY: releases the lock taken above, once. After an error the abort releases it.
+    unsafe { pg_sys::UnlockRelationOid(table, mode) };
+    Some(result)
+}
+
 /// Runs `f`, then releases the read locks that it took on the table's indexes. Locks that were already held are kept.
 pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);

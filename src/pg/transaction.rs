@@ -30,6 +30,12 @@ pub fn has_one_snapshot() -> bool {
     unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 }
 }
 
+/// Whether the isolation level is READ COMMITTED. False at READ UNCOMMITTED.
+pub fn is_read_committed() -> bool {
+    // SAFETY: reads a backend-local variable.
+    unsafe { pg_sys::XactIsoLevel == pg_sys::XACT_READ_COMMITTED as i32 }
+}
+
 /// Raises 25006 in a read-only transaction, as the executor does.
 pub fn prevent_if_read_only(command: &CStr) {
     if is_read_only() {

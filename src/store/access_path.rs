@@ -1,6 +1,7 @@
 //! Reports the access path that calls use for each table, and the reason.
 
 use crate::error::Result;
+use crate::identity::RecordTable;
 use crate::store::heap::eligibility::{self, TableState, TableStates};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, ACCOUNT, HISTORY, LAYOUTS, POSITIONS};
@@ -33,25 +34,29 @@ pub struct AccessPath {
 pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::of(installation);
-    let everywhere = eligibility::obstacle();
     let row_security = store
         .row_security_applies()
         .then_some("row security on account applies to the caller");
-    let path = |table, state: &TableState, is_of_account: bool| {
+    let path = |table, state: &TableState, records: RecordTable| {
+        let is_of_account = layout::of(records).account_key.is_some();
         let altered = match state {
             TableState::AsInstalled(_) => None,
             TableState::Extended(what) | TableState::Altered(what) => Some(what.clone()),
         };
-        let general = everywhere.or(row_security.filter(|_| is_of_account));
+        let general = eligibility::obstacle(records).or(row_security.filter(|_| is_of_account));
         AccessPath {
             table,
             obstacle: general.map(str::to_owned).or(altered),
         }
     };
-    let mut paths = vec![path(ACCOUNT, states.account(installation)?, true)];
+    let mut paths = vec![path(
+        ACCOUNT,
+        states.account(installation)?,
+        RecordTable::Debits,
+    )];
     for layout in LAYOUTS {
         let state = states.record(installation, layout.table)?;
-        paths.push(path(layout.name, state, layout.account_key.is_some()));
+        paths.push(path(layout.name, state, layout.table));
     }
     Ok(paths)
 }

@@ -18,15 +18,17 @@ def describe(difference: Difference) -> str:
     return "\n".join([*lines, f"But {difference.implementation} ends with {difference.results}"])
 
 
-def access_paths(sessions: Sessions) -> set[str]:
-    query = "SELECT access FROM idempotency_table_access() WHERE table_name = ANY (%s)"
-    return {access for (access,) in sessions.connections[0].execute(query, [sessions.tables])}
+def direct_tables(sessions: Sessions) -> set[str]:
+    query = "SELECT table_name FROM idempotency_table_access() WHERE access = 'direct'"
+    return {table for (table,) in sessions.connections[0].execute(query)}
 
 
 def compare(workload: str, level: str, first_seed: str, schedules: str, *implementations: str) -> None:
     sql_path, others = Sessions("sql_path", level), {name: Sessions(name, level) for name in implementations}
-    assert access_paths(sql_path) == {"spi"}
-    assert access_paths(others["direct"]) == {"direct"} or level != "read committed"
+    assert not direct_tables(sql_path)
+    at_every_level = {"account", "request_result", "processed_message", "idempotency_record"}
+    only_read_committed = {"accepted_message"} if level == "read committed" else set()
+    assert direct_tables(others["direct"]) == at_every_level | only_read_committed
     results, accepted, skipped_steps = Counter(), Counter(), Counter()
     for seed in range(int(first_seed), int(first_seed) + int(schedules)):
         timeout = draw_timeout(workload, seed)

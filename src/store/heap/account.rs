@@ -1,8 +1,9 @@
-//! Direct access to `account`: reads a balance without locking the row, and changes it with one update.
+//! Direct access to `account`: reads a balance without waiting for the row, and changes it with one update.
 
 use crate::balance::Direction;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::identity::RecordTable;
+use crate::pg::errors::ErrorReport;
 use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::relation::{Handle, OpenTable};
@@ -15,8 +16,14 @@ use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 #[derive(Clone, Copy)]
 pub struct SeenAccount {
     account_id: i64,
-    tid: ItemPointerData,
+    pub tid: ItemPointerData,
     balance: i64,
+}
+
+/// The executor's error for a row that has changed since the transaction took its snapshot.
+pub fn concurrent_update() -> Error {
+    let message = "could not serialize access due to concurrent update";
+    Error::Reported(Box::new(ErrorReport::new("40001", message)))
 }
 
 impl HeapAccess<'_> {
@@ -109,7 +116,7 @@ impl HeapAccess<'_> {
     }
 
     /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
-    /// updated.
+    /// updated. Above READ COMMITTED, fails with 40001 if the row has changed since the snapshot.
     pub fn move_balance(
         &self,
         account_id: i64,
@@ -151,6 +158,11 @@ impl HeapAccess<'_> {
                 unsafe { write::update(&open, &mut seen.tid, core::ptr::null_mut(), &new) };
             match update {
                 UpdateResult::Done => break Some(after),
+                UpdateResult::ConcurrentlyUpdated(_) | UpdateResult::Deleted
+                    if transaction::has_one_snapshot() =>
+                {
+                    return Err(concurrent_update());
+                }
                 UpdateResult::ConcurrentlyUpdated(lock) => {
                     // SAFETY: the update of `seen.tid` has just returned `lock`, and the slot holds an account.
                     let latest = unsafe {

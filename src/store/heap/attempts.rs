@@ -58,18 +58,12 @@ impl<'a> HeapAccess<'a> {
         let mut row = open.columns.of_new(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
-        let inserted = unsafe {
-            if new.deadline.is_finite() {
-                write::insert_nowait(&open, &row)
-            } else {
-                write::insert(&open, &row, is_free)
-            }
-        };
-        Direct::Done(inserted.won.then_some(created_at))
+        let inserted = unsafe { self.insert_key(&open, &row, new.deadline, is_free) };
+        inserted.map(|inserted| inserted.won.then_some(created_at))
     }
 
     /// Updates the row version that [`HeapAccess::find_attempt`] has read, which had this `xmin`. Returns false if that
-    /// version has been updated or deleted.
+    /// version has been updated or deleted. Above READ COMMITTED it declines instead, so that SQL raises 40001.
     pub fn change_attempt(
         &self,
         xmin: u32,
@@ -98,7 +92,11 @@ impl<'a> HeapAccess<'a> {
         };
         // SAFETY: `find_attempt` read `tid` from this table and kept its lock. A rewrite was ruled out above.
         let updated = unsafe { row_version::fetch_version(&open, &tid, update) };
-        Direct::Done(updated.unwrap_or(false))
+        match updated {
+            Some(true) => Direct::Done(true),
+            _ if transaction::has_one_snapshot() => Direct::Declined,
+            _ => Direct::Done(false),
+        }
     }
 
     /// Whether a key has a history entry.
@@ -125,6 +123,10 @@ impl<'a> HeapAccess<'a> {
 
     /// Reads the provider secret. Declines if it has yet to be created.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
+        // The transaction's snapshot could still see a secret that has been replaced.
+        if transaction::has_one_snapshot() {
+            return Ok(Direct::Declined);
+        }
         let row = self
             .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)
             .and_then(|open| {

@@ -10,7 +10,7 @@
 use crate::error::Result;
 use crate::identity::RecordTable;
 use crate::pg::catalog::{CatalogTable, Part};
-use crate::pg::{locks, roles, setting, syscache};
+use crate::pg::{locks, roles, setting, syscache, transaction};
 use crate::record;
 use crate::settings;
 use crate::store::installation::{Installation, TableRef};
@@ -25,22 +25,23 @@ use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// Returns the reason why this session cannot use direct access at all, or `None` if nothing in the session prevents
-/// it.
-pub fn obstacle() -> Option<&'static str> {
-    // SAFETY: reads a backend-local variable.
-    unsafe {
-        if settings::table_access_is_spi() {
-            Some("idempotency.table_access is spi")
-        } else if pg_sys::XactIsoLevel != pg_sys::XACT_READ_COMMITTED as i32 {
-            Some("the isolation level is not READ COMMITTED")
-        } else if roles::has_permission_hook() {
-            Some("another module checks the permissions of statements")
-        } else if settings::has_pg_readonly() {
-            Some("module pg_readonly is loaded, and checks only SQL statements")
-        } else {
-            None
-        }
+/// Returns the reason why this session cannot use direct access for calls on a record table, or `None` if nothing in
+/// the session prevents it.
+pub fn obstacle(table: RecordTable) -> Option<&'static str> {
+    // A batch inserts messages without a lookup, so it would miss a deleted record that an older snapshot still sees.
+    let allows_xact_snapshot = table != RecordTable::Accepted;
+    let is_level_supported =
+        transaction::is_read_committed() || allows_xact_snapshot && transaction::has_one_snapshot();
+    if settings::table_access_is_spi() {
+        Some("idempotency.table_access is spi")
+    } else if !is_level_supported {
+        Some("the isolation level is not READ COMMITTED")
+    } else if roles::has_permission_hook() {
+        Some("another module checks the permissions of statements")
+    } else if settings::has_pg_readonly() {
+        Some("module pg_readonly is loaded, and checks only SQL statements")
+    } else {
+        None
     }
 }
 
@@ -153,13 +154,30 @@ impl TableStates {
 
     pub fn record(&self, installation: &Installation, table: RecordTable) -> Result<&TableState> {
         let relation = installation.record_table(table)?;
-        let index = match table {
-            RecordTable::Debits => 0,
-            RecordTable::Messages => 1,
-            RecordTable::Accepted => 2,
-            RecordTable::Requests => 3,
+        Ok(cached(self.record_cell(table), relation))
+    }
+
+    /// Caches the states that a call on `table` needs. Returns false instead of waiting for a table lock.
+    pub fn load_nowait(&self, installation: &Installation, table: RecordTable) -> Result<bool> {
+        let load = |cell: &OnceCell<TableState>, relation: TableRef| {
+            cell.get().is_some()
+                || locks::while_locked_nowait(relation.oid, || cached(cell, relation)).is_some()
         };
-        Ok(cached(&self.records[index], relation))
+        let references_account = layout::of(table).account_key.is_some();
+        Ok(
+            load(self.record_cell(table), installation.record_table(table)?)
+                && (!references_account || load(&self.account, installation.account()?)),
+        )
+    }
+
+    fn record_cell(&self, table: RecordTable) -> &OnceCell<TableState> {
+        let [debits, credits, messages, requests] = &self.records;
+        match table {
+            RecordTable::Debits => debits,
+            RecordTable::Messages => credits,
+            RecordTable::Accepted => messages,
+            RecordTable::Requests => requests,
+        }
     }
 }
 

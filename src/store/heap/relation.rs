@@ -85,6 +85,10 @@ impl Pair {
 }
 
 impl Handle {
+    pub fn table(&self) -> pg_sys::Relation {
+        self.pair.table
+    }
+
     /// Locks and opens a table with its primary key index. `stored` is a handle of the same table from an earlier step
     /// of the call, and is reused if possible. Returns `None` if the table was dropped or has no primary key.
     pub fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<Opened> {
@@ -176,15 +180,15 @@ impl<T> IndexLookup<T> {
 
 impl OpenTable<'_> {
     pub fn table(&self) -> pg_sys::Relation {
-        self.handle.pair.table
+        self.handle.table()
     }
 
     pub fn index(&self) -> pg_sys::Relation {
         self.handle.pair.index
     }
 
-    /// Looks up `key`, a complete primary key or its leading columns, with a new snapshot. Passes the first visible row
-    /// to `read`.
+    /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
+    /// get. Passes the first visible row to `read`.
     pub fn fetch<T>(
         &self,
         key: &[Value<'_>],

@@ -1,7 +1,7 @@
 //! Fetches and locks row versions by TID.
 
 use crate::pg::unguarded;
-use crate::store::heap::relation::OpenTable;
+use crate::store::heap::relation::{Handle, OpenTable};
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
 /// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
@@ -16,7 +16,34 @@ pub unsafe fn lock_latest<T>(
     mode: pg_sys::LockTupleMode::Type,
     read: impl FnOnce(*mut TupleTableSlot) -> T,
 ) -> Option<T> {
-    let table = open.table();
+    let flags = pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION;
+    // SAFETY: the caller guarantees a row at `tid`.
+    unsafe { lock(open.table(), tid, mode, flags, read) }
+}
+
+/// Locks a row version as `FOR KEY SHARE` does above READ COMMITTED. Returns false if a committed update or deletion
+/// conflicts with that lock.
+///
+/// # Safety
+/// `tid` points to a row of this table.
+pub unsafe fn lock_for_key_share(handle: &Handle, tid: &ItemPointerData) -> bool {
+    let mode = pg_sys::LockTupleMode::LockTupleKeyShare;
+    let flags = pg_sys::TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;
+    // SAFETY: the caller guarantees a row at `tid`.
+    unsafe { lock(handle.table(), tid, mode, flags, |_| ()) }.is_some()
+}
+
+/// Calls `table_tuple_lock`, and passes the locked row to `read`. Returns `None` if no row was locked.
+///
+/// # Safety
+/// The table is open, and `tid` points to one of its rows.
+unsafe fn lock<T>(
+    table: pg_sys::Relation,
+    tid: &ItemPointerData,
+    mode: pg_sys::LockTupleMode::Type,
+    flags: u32,
+    read: impl FnOnce(*mut TupleTableSlot) -> T,
+) -> Option<T> {
     let mut at = *tid;
     // SAFETY: the caller guarantees a row at `tid`, and the slot has the type that the access method requires. The
     // guarded closure owns nothing that needs dropping.
@@ -35,7 +62,7 @@ pub unsafe fn lock_latest<T>(
                 command,
                 mode,
                 pg_sys::LockWaitPolicy::LockWaitBlock,
-                pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION as u8,
+                flags as u8,
                 &mut failure,
             );
             unguarded::PopActiveSnapshot();

@@ -30,7 +30,8 @@ SELECT idempotency_last_table_access();
 SELECT replayed FROM run_sql_once('s', 'test:v1', 'k1', '{}', 'SELECT 7');
 SELECT idempotency_last_table_access();
 
--- All calls use SPI at isolation levels other than READ COMMITTED, or if a superuser sets idempotency.table_access.
+-- Above READ COMMITTED, only accepted messages use SPI. All calls do at READ UNCOMMITTED, or if a superuser sets
+-- idempotency.table_access.
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SELECT * FROM t.calls();
 SELECT DISTINCT access, reason FROM idempotency_table_access();
