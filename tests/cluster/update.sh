@@ -35,9 +35,9 @@ for release in 0.2.0 0.1.0; do
     PGUSER=keeper on_every_node -c "SELECT define_operation('op:v1', retention => '30 days')"
     check_calls 'before the update'
 
-    # As docs/earlier-versions.md says, the updates up to 0.3.0 commit one by one.
+    # As the changelog says, the updates up to 0.3.0 commit one by one.
     if [ $release = 0.1.0 ]; then
-        manual_sql 'Update from 0.1.0' earlier-versions | setup
+        manual_sql 'Update from 0.1.0' ../CHANGELOG | setup
         setup -c "ALTER EXTENSION idempotency UPDATE TO '0.2.0'"
     fi
     setup -c "ALTER EXTENSION idempotency UPDATE TO '0.3.0'"

@@ -40,7 +40,7 @@ wait_for_100_calls() {
 }
 
 # The update gives accept_message() a planner support function, which the old library must serve too. Libraries before
-# 0.3.0 lack its symbol, so "Earlier versions" tells their users to reconnect.
+# 0.3.0 lack its symbol, so the changelog tells their users to reconnect.
 check_messages() {
     case ${RELEASE##*/} in 0.[12].0) return ;; esac
     in_session "EXECUTE accept('$1'); EXECUTE accept('$1'); SELECT accept_position('live', '$1', 1)" >"$WORK/output"
