@@ -70,11 +70,20 @@ node_packages() {
     install_as "$HERE/package-lock.json" npm ci --ignore-scripts --no-audit --no-fund
 }
 
+# Prints a regular expression for the SQLSTATEs and classes that "Retry a call" tells users to treat as a lost connection.
+lost_sqlstates() {
+    sed -n '/^Treat an error as a lost connection/,/^This example/p' "$ROOT/docs/drivers.md" |
+        grep -owE '([0-9]{2}|HY)([0-9A-Z]{3})?' | sed 's/^/^/' | paste -sd '|'
+}
+
 # play COMMAND...: runs a client through the shared scenario SCENARIO (default: calls), whose objects SCENARIO.sql
 # creates. Compares the client's output and the rows of the view 'afterwards' with SCENARIO.out, or with the file in
-# EXPECTED.
+# EXPECTED. lost_reply.py cuts the client's connection after a commit. If its driver reports that with a SQLSTATE, the
+# client must recognize it by LOST_SQLSTATES, so that the test fails where the manual's rule would.
 play() {
     local scenario=$CLIENTS/${SCENARIO:-calls} status=0
+    LOST_SQLSTATES=$(lost_sqlstates) || die 'docs/drivers.md has no rule for a lost connection'
+    export LOST_SQLSTATES
     sql -f "$scenario.sql" >/dev/null
     PGUSER=shop timeout -k 5 240 python3 "$CLIENTS/lost_reply.py" "${POOL[@]}" "$@" >"$WORK/out" 2>"$WORK/err" || status=$?
     sql -c 'TABLE afterwards' >>"$WORK/out"

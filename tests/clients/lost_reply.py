@@ -7,6 +7,7 @@ The command finds the proxy in PGHOST and PGPORT, a port of the loopback interfa
 Everything goes through unchanged, but for sessions whose application_name begins with 'unlucky'. Of each such
 name the first session that has called one of the extension's functions is cut as its transaction commits: the
 server has committed, and the client is never told. Later sessions of that name are as lucky as all others.
+The connection of 'unlucky-debit' is reset, and the others are closed, because drivers report the two differently.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ import os
 import re
 import struct
 import sys
+from socket import SO_LINGER, SOL_SOCKET
 
 SSL_REQUEST, GSSENC_REQUEST = 80877103, 80877104
 NAME = re.compile(rb"unlucky[a-z-]*")
@@ -54,6 +56,8 @@ class Session:
             if rows and body == b"I":
                 if self.name not in Session.met:
                     Session.met.add(self.name)
+                    if self.name == b"unlucky-debit":
+                        writer.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))
                     return
                 rows = False
             writer.writelines(held)

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import os
 import random
+import re
 import uuid
 from collections import deque
 from datetime import timedelta
@@ -23,7 +25,8 @@ async def connect(name="shop"):
 
 def is_lost(error):
     """Without an error of the server's, or with a FATAL one: that of a pooler whose server has gone is 08P01."""
-    return isinstance(error, LOST) or error.severity == "FATAL"
+    sqlstate = getattr(error, "sqlstate", None)
+    return not sqlstate or re.match(os.environ["LOST_SQLSTATES"], sqlstate) or error.severity == "FATAL"
 
 
 def describe(error):
@@ -135,6 +138,8 @@ async def main():
                 lambda connection: connection.fetchval("SELECT consume_once($1, $2, $3, $4)", *values), "unlucky-message"
             )
         except LOST as error:
+            if not is_lost(error):
+                raise
             print("not acknowledged after", describe(error))
             continue
         queue.popleft()

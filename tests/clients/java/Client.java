@@ -11,12 +11,15 @@ import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.regex.Pattern;
 import org.postgresql.util.PSQLException;
 
 /** Calls that may be repeated, from Java with JDBC. The server is the one of PGHOST, PGPORT and so on. */
 public class Client {
     /** What goes away by itself: a serialization failure, a deadlock, a key that is held, a server that restarts. */
     static final Set<String> REPEAT = Set.of("40001", "40P01", "55P03", "57P01", "57P02", "57P03");
+
+    static final Pattern LOST_SQLSTATES = Pattern.compile(System.getenv("LOST_SQLSTATES"));
 
     static final long SHOP = 7;
 
@@ -38,10 +41,11 @@ public class Client {
         return connection;
     }
 
-    /** With a state of the driver's own, or a FATAL error: that of a pooler whose server has gone is 08P01. */
+    /** The manual's rule. The driver reports 08006, without a server error message. */
     static boolean isLost(SQLException error) {
         var message = ((PSQLException) error).getServerErrorMessage();
-        return error.getSQLState().startsWith("08") || message != null && "FATAL".equals(message.getSeverity());
+        return error.getSQLState() == null || LOST_SQLSTATES.matcher(error.getSQLState()).find()
+            || message != null && "FATAL".equals(message.getSeverity());
     }
 
     static String describe(SQLException error) {
@@ -179,9 +183,9 @@ public class Client {
             var message = queue.peek();
             try {
                 var balance = transaction("unlucky-message", connection -> {
-                    try (var statement = connection.prepareStatement("SELECT consume_once(?, ?, ?, ?)")) {
+                    try (var statement = connection.prepareStatement("SELECT consume_once(?, ?::uuid, ?, ?)")) {
                         statement.setString(1, "billing");
-                        statement.setObject(2, message.id());
+                        statement.setString(2, message.id().toString());
                         statement.setLong(3, message.account());
                         statement.setLong(4, message.amount());
                         return single(statement.executeQuery()).getObject(1, Long.class);

@@ -28,8 +28,8 @@ sub connect_as {
         { RaiseError => 1, PrintError => 0, HandleError => $handler, pg_server_prepare => 0 });
 }
 
-# With a state of the driver's own, or a FATAL error: that of a pooler whose server has gone is 08P01.
-sub is_lost { return $_[0]{state} =~ /^08/ || $_[0]{severity} eq 'FATAL' }
+# The manual's rule. The driver reports 08000.
+sub is_lost { return !$_[0]{state} || $_[0]{state} =~ $ENV{LOST_SQLSTATES} || $_[0]{severity} eq 'FATAL' }
 
 sub describe {
     my ($error) = @_;

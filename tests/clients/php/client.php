@@ -16,12 +16,11 @@ function connect(string $name = 'shop'): PDO
     ]);
 }
 
-// A connection that is lost, or not to be had, has no SQLSTATE of the server's, or a FATAL error: that of a pooler
-// whose server has gone is 08P01.
+// The manual's rule. The driver reports HY000, or 08006 if it cannot connect.
 function is_lost(PDOException $error): bool
 {
-    [$state, , $message] = $error->errorInfo ?? ['HY000', null, ''];
-    return $state === 'HY000' || str_starts_with($state, '08') || str_starts_with($message, 'FATAL');
+    [$state, , $message] = $error->errorInfo ?? [null, null, ''];
+    return !$state || preg_match('/' . getenv('LOST_SQLSTATES') . '/', $state) || str_starts_with($message, 'FATAL');
 }
 
 // PDO drops the error's fields. The reason stands in its DETAIL too.

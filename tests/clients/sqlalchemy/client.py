@@ -48,9 +48,10 @@ def repeating(call):
             with Session(engine) as session, session.begin():
                 return call(session)
         except DBAPIError as error:
-            if not error.connection_invalidated and error.orig.sqlstate not in REPEAT:
+            lost = error.orig.sqlstate is None or error.orig.diag.severity == "FATAL"
+            if not lost and error.orig.sqlstate not in REPEAT:
                 raise
-            print("again after", "a lost connection" if error.connection_invalidated else error.orig.sqlstate)
+            print("again after", "a lost connection" if lost else error.orig.sqlstate)
             time.sleep(random.uniform(0, 0.01 * 2**attempt))
     raise TimeoutError("no answer after 8 attempts")
 
