@@ -122,6 +122,46 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.13.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    style CONSTANT text := current_setting('DateStyle');
+    result timestamptz;
+    field_order text;
+    is_ambiguous bool;
+BEGIN
+    result := value::timestamptz;
+    -- A date that starts with a four-digit year is the same in every style.
+    IF value COLLATE "C" ~ '^"?[0-9]{4}' OR current_setting('idempotency_import.has_warned', true) = 'on' THEN
+        RETURN result;
+    END IF;
+    FOREACH field_order IN ARRAY ARRAY['DMY', 'MDY', 'YMD'] LOOP
+        BEGIN
+            PERFORM set_config('DateStyle', field_order, true);
+            is_ambiguous := value::timestamptz <> result;
+            PERFORM set_config('DateStyle', style, true);
+        EXCEPTION WHEN data_exception THEN
+            is_ambiguous := false;
+        END;
+        IF is_ambiguous THEN
+            PERFORM set_config('idempotency_import.has_warned', 'on', true);
+            -- The hint uses YY, which reads both 27 and 2027 as 2027. YYYY would read the first as the year 27.
+            RAISE WARNING 'the dates of this import depend on DateStyle'
+                USING DETAIL = format('%s is read as %s. If that is wrong, records can be purged early.',
+                                      to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
+                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YY HH24:MI:SS'').'
+                             ' Importing again does not correct the records that are already imported.';
+            EXIT;
+        END IF;
+    END LOOP;
+    RETURN result;
+EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+    RETURN NULL;
+END
+$function$;
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

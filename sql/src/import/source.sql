@@ -54,10 +54,11 @@ BEGIN
         END;
         IF is_ambiguous THEN
             PERFORM set_config('idempotency_import.has_warned', 'on', true);
+            -- The hint uses YY, which reads both 27 and 2027 as 2027. YYYY would read the first as the year 27.
             RAISE WARNING 'the dates of this import depend on DateStyle'
                 USING DETAIL = format('%s is read as %s. If that is wrong, records can be purged early.',
                                       to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
-                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YYYY HH24:MI:SS'').'
+                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YY HH24:MI:SS'').'
                              ' Importing again does not correct the records that are already imported.';
             EXIT;
         END IF;

@@ -14,7 +14,9 @@ SELECT import_messages('s', $$SELECT 'm', timestamp '2020-01-01'$$);
 SET DateStyle = 'ISO, MDY';
 CREATE TABLE t.old (key, created_at) AS VALUES ('a', '12.13.2020'), ('b', '03.12.2020'), ('c', '04.12.2020 10:30:00');
 SELECT import_messages('clear', $$SELECT d, d FROM unnest('{2020-12-03,20201203,3 Dec 2020,03.03.2020,12/13/2020}'::text[]) AS d$$);
-SELECT import_messages('hint', $$SELECT key, to_timestamp(created_at, 'DD.MM.YYYY HH24:MI:SS') FROM t.old WHERE key > 'a'$$);
+SELECT import_messages('hint', $$SELECT key, to_timestamp(created_at, 'DD.MM.YY HH24:MI:SS') FROM t.old WHERE key > 'a'$$);
+-- The hint's format also reads a two-digit year. With YYYY, that would be the year 20, and the key would be purged.
+SELECT import_messages('hint', $$SELECT 'd', to_timestamp('05.12.20 10:30', 'DD.MM.YY HH24:MI:SS')$$);
 -- Each import or check warns once, also within one transaction, and reads every date in the session's style.
 \set requests 'SELECT 1, key, NULL, to_jsonb(1), 200, created_at FROM t.old'
 \set VERBOSITY default
