@@ -19,7 +19,10 @@ RETURN @parts@::jsonb;
 CREATE FUNCTION @extschema@.idempotency_sql_acls(OUT object text, OUT target text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
-    SELECT o, format('%s %I.%s', replace(n.kind, 'VIEW', 'TABLE'), current_schema(), n.name),
+    -- pg_identify_object() also qualifies a routine's argument types, so that target is valid with any search_path.
+    SELECT o, format('%s %s', replace(n.kind, 'VIEW', 'TABLE'),
+                     COALESCE((pg_identify_object('pg_proc'::regclass, p.oid, 0)).identity,
+                              format('%I.%s', current_schema(), n.name))),
            COALESCE(p.proowner, c.relowner),
            -- access.sql explains the slice.
            NULLIF((COALESCE(p.proacl, acldefault('f', p.proowner), c.relacl))[:], '{}')
