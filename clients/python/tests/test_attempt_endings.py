@@ -151,7 +151,7 @@ class Converting(asyncpg.Record):
         return value[::-1] if isinstance(value, str) and len(value) > 30 and " " not in value else value
 
 
-def test_record_class_of_asyncpg(case):
+def test_attempt_works_with_a_custom_asyncpg_record_class(case):
     async def fn(current):
         return current.provider_key
 
@@ -165,7 +165,7 @@ def test_record_class_of_asyncpg(case):
     assert asyncio.run(call()).response == case.find("provider_key")
 
 
-def test_record_class_of_a_route(case):
+def test_route_works_with_a_custom_asyncpg_record_class(case):
     engine = create_async_engine("postgresql+asyncpg://shop@", connect_args={"record_class": Converting})
     send = case.serve("fastapi", session=lambda: engine)
     assert (send().status, send().replayed, case.runs[0].provider_key) == (201, True, case.find("provider_key"))

@@ -111,7 +111,7 @@ def test_request_that_raises_an_exception_outlasts_its_recording(case, monkeypat
     assert (case.serve("fastapi")().status, case.notes()) == (500, ["not performed"])
 
 
-def test_duplicate_that_meets_a_statement_of_the_owner(case, database, statements, monkeypatch):
+def test_duplicate_waits_for_a_statement_of_the_worker_without_a_server_error(case, database, statements, monkeypatch):
     monkeypatch.setattr("pg_idempotency._attempt.exchange.STATEMENT_WAIT", 120)
     send = case.serve("flask")
     send("other")

@@ -46,7 +46,7 @@ class EngineSource:
     def blocking_store(self) -> BlockingStore:
         if self._borrows:
             return BlockingStore(self._borrow)
-        pool = Pool.of(self._engine.pool, None, keeps_idle=True, created=self._close_on_dispose)
+        pool = Pool.get(self._engine.pool, None, keeps_idle=True, created=self._close_on_dispose)
         return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
 
     def loop_store(self) -> LoopStore:
@@ -54,7 +54,7 @@ class EngineSource:
         is_async = self._engine.dialect.is_async
         if is_async and self._borrows:
             return LoopStore(lambda call: _in_greenlet(lambda: self._borrow(call)))
-        pool = LoopPool.of(self._engine.pool, asyncio.get_running_loop(), is_async, self._close_on_dispose)
+        pool = LoopPool.get(self._engine.pool, asyncio.get_running_loop(), is_async, self._close_on_dispose)
         if is_async:
             return LoopStore(partial(pool.execute, self._connect_async))
         from anyio import CapacityLimiter, to_thread

@@ -41,7 +41,7 @@ class _Pool:
         self._idle: deque[tuple[Link, float]] = deque()
 
     @classmethod
-    def of(cls, parent: object, settings: Hashable, keeps_idle: bool, created: Callable[[Self], object] = id) -> Self:
+    def get(cls, parent: object, settings: Hashable, keeps_idle: bool, created: Callable[[Self], object] = id) -> Self:
         """Returns this process's pool for `settings`. A forked child never uses inherited sockets.
 
         The pool is closed with `parent`, which is an engine's pool or Django's `connections`. `created` is called with
@@ -54,8 +54,8 @@ class _Pool:
             pool._register(parent, lambda: pools.pop(key, None))
         return cast(Self, pool)
 
-    def _register(self, parent: object, forget: Callable[[], object]) -> None:
-        """Closes the pool when `parent` is garbage collected. `forget` removes the pool from the registry."""
+    def _register(self, parent: object, unregister: Callable[[], object]) -> None:
+        """Closes the pool when `parent` is garbage collected."""
         self._finalizer = weakref.finalize(parent, self.close)
 
     def close(self) -> None:
@@ -123,15 +123,15 @@ class LoopPool(_Pool):
         super().__init__(keeps_idle)
         self._slots, self._loop = asyncio.Semaphore(SIZE), asyncio.get_running_loop()
 
-    def _register(self, parent: object, forget: Callable[[], object]) -> None:
+    def _register(self, parent: object, unregister: Callable[[], object]) -> None:
         """Also closes and unregisters the pool when its event loop shuts down."""
-        super()._register(parent, forget)
+        super()._register(parent, unregister)
 
         async def lifetime() -> AsyncIterator[None]:
             try:
                 yield
             finally:
-                forget()
+                unregister()
                 self._finalizer()
 
         # A loop closes its started generators when it shuts down. Test clients create a loop for each request.

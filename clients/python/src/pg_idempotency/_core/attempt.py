@@ -248,7 +248,7 @@ class Run:
 
         async def record_and_store() -> Row:
             await send_savepoint(database)
-            with guarded(database, is_record=True):
+            with guarded(database, guards_record_callback=True):
                 check_result(await record(response))
             return cast(Row, await resolved(database.call(call)))
 

@@ -25,8 +25,7 @@ Do not return it for expired or invalid credentials: the retry of a committed re
 `required` or `scope_setting`, the request gets 500.
 """
 
-# The result of the application's `scope` function.
-Owner = str | int | UUID | Unprotected | None
+Scope = str | int | UUID | Unprotected | None
 
 
 class Options(TypedDict, total=False):

@@ -67,13 +67,15 @@ def _missing(entry: str) -> list[str]:
     path, *names = entry.split()
     module, _, class_name = path.partition(":")
     try:
-        owner = getattr(import_module(module), class_name) if class_name else import_module(module)
+        holder = getattr(import_module(module), class_name) if class_name else import_module(module)
     except (ImportError, AttributeError):
         return [path]
-    members = [each for base in getattr(owner, "__mro__", [owner]) for each in vars(base).values() if isfunction(each)]
+    members = [
+        each for base in getattr(holder, "__mro__", [holder]) for each in vars(base).values() if isfunction(each)
+    ]
     known = {name for each in members for name in getattr(unwrap(each), "__code__", each.__code__).co_names}
     # The methods of a compiled library reveal nothing.
-    return [f"{path}.{name}" for name in names if known and name not in known and not hasattr(owner, name)]
+    return [f"{path}.{name}" for name in names if known and name not in known and not hasattr(holder, name)]
 
 
 def _unsupported(name: str) -> str:

@@ -58,10 +58,7 @@ def run_callbacks(callbacks: list[Callback]) -> None:
 
 
 class _Pending:
-    """The waiting callbacks of one session.
-
-    Each callback is paired with the savepoint whose rollback discards it, if any.
-    """
+    """The waiting callbacks of one session, each with the savepoint whose rollback discards it, if any."""
 
     def __init__(self, session: Session) -> None:
         self.callbacks: list[tuple[SessionTransaction | None, Callback]] = []

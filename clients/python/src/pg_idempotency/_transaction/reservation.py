@@ -41,15 +41,15 @@ class Reservation(ABC):
     def __init__(self, route: Route, report: Report, name: str) -> None:
         assert report.key
         self.route, self.report, self.key, self.name = route, report, report.key, name
-        self.is_open = self.raised = False
-        """Whether the transaction is open, and whether the handler has raised an exception."""
+        self.is_open = False
+        self.raised = False
         self.matches_response = False
         """The transaction's outcome is known to agree with the response, so `check_status` has nothing to check."""
         self.lost_writes = False
         """A rollback has discarded writes that would have been committed without a key."""
         self._discarded_writes = False
-        self._failure: tuple[Response, bool] | None = None
-        """Caches the argument and the result of `has_failed`."""
+        self._last_checked: Response | None = None
+        self._is_failure = False
 
     @abstractmethod
     def close(self) -> None:
@@ -80,13 +80,11 @@ class Reservation(ABC):
             raise
 
     def close_unless_written(self, status: int | None) -> None:
-        """Rolls back after an exception, unless there are writes that its response could keep.
+        """Rolls back when an exception reaches the framework, so that the error handler runs outside the transaction.
 
-        Call this when an exception reaches the framework, with its status if that is known.
-
-        If the application has committed writes, the response decides about them, since an error handler can still turn
-        the exception into a redirect. Otherwise the transaction ends now, so that the error handler runs outside it.
-        In the first case, `guard.before_write` gives up the key and the handler's work if the error handler writes.
+        If the application has committed writes, the transaction stays open, because the error handler can still turn
+        the exception into a redirect that keeps them. If it writes, `guard.before_write` rolls back first.
+        `status` is None if it is not yet known.
         """
         self.raised = True
         if self.route.keep_committed_writes or (status and is_success(status)):
@@ -98,8 +96,8 @@ class Reservation(ABC):
             if self.committed_work().writes:
                 return
             # The guard has seen no write, but misses those of functions, COPY and callproc(), so the server is asked.
-            # That query is skipped if the status is known to be an error and `calls` counts no possible write.
-            if (status and not self.committed_work().calls) or not self._has_writes():
+            is_error_without_writes = status and not self.committed_work().possible_writes
+            if is_error_without_writes or not self._has_writes():
                 self.close()
                 self.lost_writes = False
         except Exception:  # The transaction is aborted, and the handler's error must not be replaced.
@@ -107,11 +105,11 @@ class Reservation(ABC):
 
     def has_failed(self, response: Response) -> bool:
         """Whether the response counts as a server error, which is then reported. Calls `is_failure` only once."""
-        if not self._failure or self._failure[0] is not response:
-            self._failure = response, self.route.has_failed(response)
-        if self._failure[1] and self.report.outcome == "freed":
+        if response is not self._last_checked:
+            self._last_checked, self._is_failure = response, self.route.has_failed(response)
+        if self._is_failure and self.report.outcome == "freed":
             self.report.outcome = "failed"
-        return self._failure[1]
+        return self._is_failure
 
     def may_store(self, status: int) -> bool:
         """Whether a response with this status could commit. `try_store` makes the final decision."""
@@ -132,11 +130,11 @@ class Reservation(ABC):
                 if not self.keeps_writes():
                     self.note_discarded_writes()
                     return False
-            elif is_success(response.status) and not self.guard.is_used:
+            elif is_success(response.status) and not self.guard.has_statements:
                 self._report_unused_transaction()
             return self._store(response)
         except Exception as error:
-            # The reservation is gone if the application has rolled back a block that encloses it.
+            # Both errors mean a rollback: the transaction is aborted, or the application has undone the reservation.
             if sqlstate(error) != IN_FAILED_TRANSACTION and not isinstance(error, WrongStateError):
                 raise
             return False
@@ -167,10 +165,10 @@ class Reservation(ABC):
 
     def keeps_writes(self) -> bool:
         """Whether keep_committed_writes has anything to keep."""
-        return self.route.keep_committed_writes and self.guard.is_used and self._has_writes()
+        return self.route.keep_committed_writes and self.guard.has_statements and self._has_writes()
 
     def note_discarded_writes(self) -> None:
-        """Records whether the coming rollback discards writes that the handler has committed, for a later warning."""
+        """Notes whether the coming rollback discards writes that the handler has committed, for a later warning."""
         # Reading pg_locks is too expensive for every rejected request, so it is read only if a warning could follow.
         has_policy = self.route.keep_committed_writes or self.route.rollback_client_errors
         if any(self.committed_work()) and not has_policy and not has_warned(self._discard_warning()):
@@ -178,7 +176,7 @@ class Reservation(ABC):
                 self._discarded_writes = self._has_writes()
 
     def explain_failed_commit(self, error: Exception) -> None:
-        """Raises a clearer error if the handler might have caught this one at its own commit."""
+        """Raises a clearer error for a deferred constraint, which the handler could have caught without a key."""
         if sqlstate(error).startswith(_INTEGRITY_VIOLATION_CLASS):
             raise unsupported(
                 "a deferred constraint, such as a foreign key of Django, failed when the request committed; to catch "
@@ -197,7 +195,7 @@ class Reservation(ABC):
             result = self.route.to_store(response)
             with self.guard.paused(), self.guard.in_reserving_role(self._set_role):
                 if result.http_status != response.status and not is_success(response.status):
-                    # The contract's transient statuses apply to the real status, which will not be stored.
+                    # The real status is not stored, so a trial call checks whether it is transient.
                     self.database.execute("SAVEPOINT pg_idempotency_status")
                     self.database.call(self.key.finish(Result(result.response, response.status), columns="state"))
                     self.database.execute("ROLLBACK TO pg_idempotency_status")
@@ -217,13 +215,13 @@ class Reservation(ABC):
             return bool(self.database.execute(_HAS_WRITES)[0])
 
     def _may_have_called_volatile(self) -> bool:
-        """Whether `guard.called` may include a volatile function, the only kind that can write."""
+        """Whether the handler may have called a volatile function, the only kind that can write."""
         # Two kinds of entry are assumed to write without a lookup: the empty name, which stands for a command such as
         # CALL or DO, and a name with special characters.
-        if not all(map(str.isidentifier, self.guard.called)):
+        if not all(map(str.isidentifier, self.guard.called_functions)):
             return True
         with self.guard.paused():
-            names = ", ".join(map(literal, self.guard.called))
+            names = ", ".join(map(literal, self.guard.called_functions))
             query = f"SELECT FROM pg_catalog.pg_proc WHERE provolatile = 'v' AND proname = ANY (ARRAY[{names}]::name[])"
             return bool(self.database.execute(f"SELECT EXISTS ({query})")[0])
 
@@ -241,7 +239,7 @@ class Reservation(ABC):
             "only if the handler is harmless to run twice"
         )
         action = self.route.unused_transaction
-        # Statements on the driver's own connection, such as COPY, are not observed.
+        # The server is asked too, because the guard misses statements on the driver's connection, such as COPY.
         if action == "ignore" or (action == "warn" and has_warned(message)) or self._has_writes():
             return
         if action == "error":

@@ -30,11 +30,11 @@ class RequestConnection(SqlAlchemy):
     """
 
     def __init__(self, connection: Connection, guard: Guard, *, is_private: bool) -> None:
-        """`is_private` says that the handler can reach the connection only after its session has begun a savepoint."""
+        """With `is_private`, the handler reaches the connection only after its session has begun a savepoint."""
         super().__init__(connection)
         self.guard, self.is_private = guard, is_private
-        self._is_first = True
-        self._reserving: Call | None = None
+        self._is_first_call = True
+        self._reserve_call: Call | None = None
         self._row: Row | None = None
         self._has_savepoint = False
         """The latest statement has created the savepoint that the session is about to ask for."""
@@ -44,21 +44,22 @@ class RequestConnection(SqlAlchemy):
         _requests.pop(self.connection, None)
 
     def send(self, call: Call) -> Any:
-        """Runs a call through SQLAlchemy. `replaces` may intercept the first one, and leaves its result in `_row`."""
-        self._reserving, self._is_first, self._row = call if self._is_first else None, False, None
+        """Runs a call through SQLAlchemy. `intercept` may take over the first one, and leaves its result in `_row`."""
+        self._reserve_call = call if self._is_first_call else None
+        self._is_first_call, self._row = False, None
         try:
             return super().send(call) or self._row
         finally:
-            self._reserving = None
+            self._reserve_call = None
 
     def roll_back_reservation(self) -> None:
         """Ends a transaction in which the handler has not run. psycopg's rollback() would add DEALLOCATE ALL."""
         is_usable = not self.connection.closed and not self.connection.invalidated
         if is_usable and self.guard.status() != IDLE and pipeline.is_available(self.guard.driver_connection):
             with suppress(Exception):  # SQLAlchemy's own rollback follows, and discards a lost connection.
-                self._run(("ROLLBACK", ()))
+                self._run_pipeline(("ROLLBACK", ()))
 
-    def replaces(self, sql: str, values: Any) -> bool:
+    def intercept(self, sql: str, values: Any) -> bool:
         """Intercepts a statement, and returns True if the driver need not execute it.
 
         It sends the reservation in a pipeline with the session's first SAVEPOINT. It then skips that SAVEPOINT when the
@@ -73,18 +74,19 @@ class RequestConnection(SqlAlchemy):
             is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
             # If the handler has made the savepoint read-only, the response can be stored only after RELEASE. A function
             # can do that unnoticed, so RELEASE is skipped only after a write, which proves the opposite.
-            return self.is_private and is_intact and guard.has_just_written and not guard.may_be_read_only
-        call = self._reserving
-        # A listener may have changed the statement, and a second do_execute listener would be skipped.
+            return self.is_private and is_intact and guard.last_non_read_was_write and not guard.may_be_read_only
+        call = self._reserve_call
+        # No pipeline if a listener has changed the statement, or if it would skip another do_execute listener.
         if not call or (sql, values) != call.render("%s") or len(self.connection.dialect.dispatch.do_execute) > 1:
             return False
         if pipeline.can_replace_cursor(self.guard.driver_connection, values):
-            self._row = self._run(call.render("$n"), *[(_SAVEPOINT, ())] * self.is_private)
+            savepoint = [(_SAVEPOINT, ())] if self.is_private else []
+            self._row = self._run_pipeline(call.render("$n"), *savepoint)
             self._has_savepoint = self.is_private
             return True
         return False
 
-    def _run(self, *statements: pipeline.Statement) -> Row | None:
+    def _run_pipeline(self, *statements: pipeline.Statement) -> Row | None:
         """Sends the statements in one round trip, and returns the first row."""
         batch = pipeline.Batch(self.guard.driver_connection, *statements)
         if self.connection.dialect.is_async:
@@ -108,4 +110,4 @@ def _avoid_compiling(connection: Connection, clause: Any, many: object, values: 
 def _execute(_cursor: object, sql: str, values: object, context: Any) -> bool:
     """Offers a statement to the connection's `RequestConnection`. True makes SQLAlchemy skip the driver's execute()."""
     request = _requests.get(context.root_connection) if context else None
-    return request is not None and request.replaces(sql, values)
+    return request is not None and request.intercept(sql, values)

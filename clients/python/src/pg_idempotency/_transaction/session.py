@@ -28,13 +28,13 @@ from .session_stage import Stage
 from .stalls import check_gevent
 
 _handling: ContextVar[object] = ContextVar("pg_idempotency_handling", default=None)
-"""The `_token` of the reservation whose exception the current context is handling."""
+"""The `_identity` of the reservation whose exception the current context is handling."""
 
 
 class SessionReservation(Reservation):
     """Call `begin`, then `finish` if it returned None, and always `close`. Call `run_after_commit` before responding.
 
-    If the reservation is still open after `finish`, hold the response, and call `conclude` after the clean-up.
+    If the reservation is still open after `finish`, hold the response, and call `finish_held` after the clean-up.
     """
 
     transaction: Transaction | SessionTransaction
@@ -45,7 +45,7 @@ class SessionReservation(Reservation):
         """`joins_block` is False if a "with session.begin()" block ends before the response is known."""
         super().__init__(route, report, name)
         self.session, self.bind = session, session.get_bind()
-        self.cleanup, self._listeners = ExitStack(), ExitStack()
+        self.exit_stack, self._listeners = ExitStack(), ExitStack()
         # In a "with session.begin()" block the handler does not commit, so no savepoint is needed.
         current = session.get_transaction()
         self.block = current if joins_block and current and current.origin is SessionTransactionOrigin.BEGIN else None
@@ -57,14 +57,10 @@ class SessionReservation(Reservation):
         self._binding: Binding | None = None
         self.callbacks: list[Callback] = []
         self.guard = SqlAlchemyGuard(session, session.get_transaction)
-        self._committed = Work()
-        """The guard's counts at the session's latest commit."""
-        self._token = object()
-        """This object's value of `_handling`."""
+        self._committed_work = Work()
+        self._identity = object()
         self.held: Response | None = None
-        """The response that waits for `conclude`."""
-        self._unsaved: SessionTransaction | None = None
-        """The transaction whose writes the handler has not committed."""
+        self._uncommitted: SessionTransaction | None = None
 
     def can_end_in_this_thread(self) -> bool:
         """Whether the handler has committed everything in this thread, so that COMMIT here needs no further locks."""
@@ -78,14 +74,14 @@ class SessionReservation(Reservation):
             if self.block:
                 self.connection, self.transaction = self.session.connection(), self.block
             else:
-                binding = self._binding = Binding(self.session, self.guard, self.cleanup, flush=self.route.is_legacy)
+                binding = self._binding = Binding(self.session, self.guard, self.exit_stack, flush=self.route.is_legacy)
                 self.connection, self.transaction = binding.connection, binding.transaction
-        except OSError as error:  # asyncpg does not wrap these.
+        except OSError as error:  # asyncpg raises these unwrapped.
             raise UnavailableError("could not connect to the database") from error
         self.owns_transaction = self.transaction is self.connection.get_transaction()
         # Without a key, a session that joins the application's transaction needs no commit() of its own to keep its
         # flushed work, unless it joins through a savepoint. `Binding.join` changes this option, so it is read first.
-        self._flush_suffices = not self.owns_transaction and self.session.join_transaction_mode != "create_savepoint"
+        self._flush_is_commit = not self.owns_transaction and self.session.join_transaction_mode != "create_savepoint"
         if self.route.keep_committed_writes and self.owns_transaction and self.bind is self.connection:
             raise ConfigurationError(
                 "keep_committed_writes needs a session that is bound to an engine, "
@@ -93,7 +89,7 @@ class SessionReservation(Reservation):
             )
         is_private = isinstance(self.bind, Engine) and self.owns_transaction
         self.database = RequestConnection(self.connection, self.guard, is_private=is_private)
-        self.cleanup.callback(self.database.detach)
+        self.exit_stack.callback(self.database.detach)
         self._stage = Stage.RESERVING
         self.guard.driver_connection = self.connection.connection.driver_connection
         if replay := self.reserve(request, accept_encoding):
@@ -102,22 +98,22 @@ class SessionReservation(Reservation):
             return replay
         self._stage = Stage.HANDLING
         self.guard.emulates_commits = self.owns_transaction
-        self.guard.yield_to_application = self._yield_to_application
+        self.guard.permit_rollback, self.guard.permit_outside_write = self._permit_rollback, self._permit_outside_write
         self.guard.attach(self.connection)
         check_gevent(self.name, self.guard.driver_connection)
         if self._binding:
             self._binding.join()
-        self.guard.is_used = False
-        self.session.info[DEFERRED] = self._due = list[Callback]()
-        self.cleanup.callback(self.session.info.pop, DEFERRED)
+        self.guard.has_statements = False
+        self.session.info[DEFERRED] = self._deferred_callbacks = list[Callback]()
+        self.exit_stack.callback(self.session.info.pop, DEFERRED)
         listen(self.session, "after_commit", self._note_commit, self._listeners)
-        listen(self.session, "after_transaction_end", self._note_end, self._listeners)
+        listen(self.session, "after_transaction_end", self._commit_before_close, self._listeners)
         return None
 
     def note_exception(self) -> None:
-        """Records an exception, and identifies the current context, but not the handler's threads, as handling it."""
+        """Notes an exception, and marks the current context, but not the handler's threads, as handling it."""
         self.raised = True
-        _handling.set(self._token)
+        _handling.set(self._identity)
 
     def fail(self, error: Exception, status: int | None) -> None:
         """Rolls back after an exception, unless its response could keep writes. `status` is None if not yet known."""
@@ -129,7 +125,7 @@ class SessionReservation(Reservation):
         if self.block and is_error:
             self.close()
         elif is_error and isinstance(self.bind, Connection) and not self.route.keep_committed_writes:
-            # The application may close the connection before the response is known.
+            # Ends now, because the application may close its connection before the response is known.
             if self.owns_transaction:
                 with suppress(SQLAlchemyError):
                     self.drop_uncommitted_work()
@@ -137,18 +133,17 @@ class SessionReservation(Reservation):
             self.close()
         elif not self.block:
             if self.owns_transaction and not self.route.keep_committed_writes:
-                is_unsaved = has_unflushed(self.session) or self.guard.work != self._committed
-                self.guard.before_write = partial(
-                    self._free_key, self.session.get_transaction() if is_unsaved else None
-                )
-            if status or not has_unflushed(self.session):  # The application's clean-up may yet commit those changes.
+                has_uncommitted = has_unflushed(self.session) or self.guard.work != self._committed_work
+                uncommitted = self.session.get_transaction() if has_uncommitted else None
+                self.guard.before_write = partial(self._free_key, uncommitted)
+            if status or not has_unflushed(self.session):  # Otherwise the clean-up may yet commit unflushed changes.
                 self.close_unless_written(status)
-        self.guard.blocks_sql = True
+        self.guard.rejects_late_sql = True
 
-    def finish(self, response: Response, *, expects_work: bool = False) -> None:
+    def finish(self, response: Response, *, cleanup_may_write: bool = False) -> None:
         """Stores the response and commits, if the rules allow it.
 
-        `expects_work` says that the application's clean-up may write, even though the session has nothing to commit.
+        With `cleanup_may_write`, the response can be held even if the session has nothing to commit yet.
         """
         self.guard.before_write = None
         try:
@@ -156,7 +151,7 @@ class SessionReservation(Reservation):
                 self.matches_response = True
             elif self.is_open and self.transaction.is_active:
                 self.guard.check()
-                self._finish(response, expects_work)
+                self._commit_or_hold(response, cleanup_may_write)
         except BaseException:
             self.held = None
             raise
@@ -166,7 +161,7 @@ class SessionReservation(Reservation):
         if not self.held:
             self.check_status(response.status)
 
-    def conclude(self, *, cleanup_is_over: bool = True) -> None:
+    def finish_held(self, *, cleanup_is_over: bool = True) -> None:
         """Commits after the application's clean-up, or confirms that the application has committed."""
         response, self.held = self.held, None
         if not response:
@@ -174,7 +169,7 @@ class SessionReservation(Reservation):
         try:
             if self.is_open and self._stage is not Stage.STORED:
                 self.guard.check()
-                self._check_unsaved(response, cleanup_is_over)
+                self._reject_uncommitted_writes(response, cleanup_is_over)
                 self._commit(response, commits_session=False)
             if self.is_open and self._stage is Stage.STORED and not self.matches_response:
                 self._confirm_outer_commit(response)
@@ -193,7 +188,7 @@ class SessionReservation(Reservation):
             self._detach()
             ends_whole_transaction = self.owns_transaction or (isinstance(self.bind, Engine) and bool(self.block))
             # The server rolls back the transaction of a lost connection.
-            with suppress(SQLAlchemyError), self.cleanup:
+            with suppress(SQLAlchemyError), self.exit_stack:
                 if self._stage is Stage.RESERVING and ends_whole_transaction:
                     self.database.roll_back_reservation()
                 has_committed = self._stage is Stage.STORED and self.matches_response
@@ -206,14 +201,14 @@ class SessionReservation(Reservation):
         # Once the application has closed the connection, the pool may have given it to another request.
         if not self.is_open or driver is None or self.connection.closed:
             return
-        # libpq reports ACTIVE only some time after it has sent the statement. psycopg 3 holds its lock throughout.
+        # psycopg 3's lock is checked too, because libpq reports ACTIVE only some time after sending the statement.
         lock = getattr(driver, "lock", None)
         if self.guard.status() == ACTIVE or (lock and lock.locked()):
             with suppress(Exception):
                 driver.cancel()
 
     def committed_work(self) -> Work:
-        return self.guard.work if self.block else self._committed
+        return self.guard.work if self.block else self._committed_work
 
     def drop_uncommitted_work(self) -> None:
         self.session.rollback()
@@ -221,102 +216,101 @@ class SessionReservation(Reservation):
     def _detach(self) -> None:
         """Marks the reservation as closed, and stops watching the connection."""
         self.is_open = False
-        self.lost_writes = self.owns_transaction and any(self._committed)
+        self.lost_writes = self.owns_transaction and any(self._committed_work)
         self.guard.detach()
 
-    def _free_key(self, unsaved: SessionTransaction | None) -> None:
+    def _free_key(self, uncommitted: SessionTransaction | None) -> None:
         """Rolls back the request, so that an error handler's write commits as it does without a key.
 
-        A commit of the transaction `unsaved` would include writes of the handler, so it must share the key's outcome.
+        Does nothing for a write in `uncommitted`, whose commit would include the handler's writes without the key.
         """
-        is_separate = _handling.get() is self._token and self.session.get_transaction() is not unsaved
+        is_separate = _handling.get() is self._identity and self.session.get_transaction() is not uncommitted
         if is_separate and self._binding and self._binding.hand_over():
             self.note_discarded_writes()
             self._detach()
             self.guard.leave()
-            with self.cleanup:
-                self.guard.restart(self.database.execute)
+            with self.exit_stack:
+                self.guard.undo_reservation(self.database.execute)
 
     def _note_commit(self, session: Session) -> None:
         """Listens to the session's commits, and counts the work so far as committed. Ignores begin_nested()."""
         if not session.get_nested_transaction():
-            self._committed = self.guard.work
+            self._committed_work = self.guard.work
             self.committing_thread = current_thread() if self.owns_transaction else None
-            self.guard.called.clear()
-            if session.get_transaction() is self._unsaved:
-                self._unsaved = None
+            self.guard.called_functions.clear()
+            if session.get_transaction() is self._uncommitted:
+                self._uncommitted = None
 
-    def _yield_to_application(self, is_rollback: bool) -> bool:
-        """Returns whether to permit a rollback, or else a write on a second connection.
+    def _permit_rollback(self) -> bool:
+        """Permits the application's rollback after an exception or while the response is held, and stops the guard."""
+        if not (self.raised or self.held):
+            return False
+        self.guard.is_watching = False
+        return True
 
-        A rollback is permitted after an exception or while the response is held, and stops the guard. A write is
-        permitted only in the context that handles an exception, and may first roll back the request.
-        """
-        if is_rollback and (self.raised or self.held):
-            self.guard.is_watching = False
-            return True
-        if is_rollback or not self.raised or _handling.get() is not self._token:
+    def _permit_outside_write(self) -> bool:
+        """Permits a write on a second connection only for an error handler, and may first roll back the request."""
+        if not self.raised or _handling.get() is not self._identity:
             return False
         if not self.route.keep_committed_writes:
             self.close()  # An error handler's own session could wait for our locks indefinitely.
         return True
 
-    def _finish(self, response: Response, expects_work: bool) -> None:
+    def _commit_or_hold(self, response: Response, cleanup_may_write: bool) -> None:
         """Commits now, or holds the response if the application's clean-up may still write or commit."""
         session, status = self.session, response.status
-        has_pending = has_unflushed(session)
-        has_written = has_pending or self.guard.work.writes > self._committed.writes
+        has_changes = has_unflushed(session)
+        has_written = has_changes or self.guard.work.writes > self._committed_work.writes
 
-        def is_undecided() -> bool:
+        def awaits_commit() -> bool:
             return has_written or has_callbacks(session) or self._may_have_written()
 
-        is_flushed_for_commit = self._flush_suffices and not has_pending and not self.raised
+        is_flushed_for_commit = self._flush_is_commit and not has_changes and not self.raised
         if self.block or is_flushed_for_commit:
             # The work is already part of a transaction that the application commits.
-            waits = False
+            must_hold = False
         elif not self.route.is_legacy or (self.raised and is_success(status)):
-            waits = is_undecided() or (expects_work and isinstance(self.bind, Engine))
+            must_hold = awaits_commit() or (cleanup_may_write and isinstance(self.bind, Engine))
         else:
             # A route without a mode commits the session itself after a success.
-            keeps = keeps_writes_after(self.route, status)
-            waits = keeps and isinstance(self.bind, Engine) and (expects_work or is_undecided())
+            keeps_writes = keeps_writes_after(self.route, status)
+            must_hold = keeps_writes and isinstance(self.bind, Engine) and (cleanup_may_write or awaits_commit())
             if has_written and is_success(status):
                 warn_of_implicit_commit(self.name)
-        if waits and self.may_store(status) and self._is_usable():
-            self.held, self._unsaved = response, session.get_transaction() if has_written else None
+        if must_hold and self.may_store(status) and self._is_usable():
+            self.held, self._uncommitted = response, session.get_transaction() if has_written else None
         else:
             self._commit(response, commits_session=is_success(status) and not self.raised)
         # Background tasks may now write through their own sessions, unless the handler has committed work. Its locks
         # last until the real COMMIT, which a held response delays until after those tasks, so they could deadlock.
-        self.guard.watches_pool = self.owns_transaction and any(self._committed)
+        self.guard.rejects_pool_writes = self.owns_transaction and any(self._committed_work)
 
     def _may_have_written(self) -> bool:
-        """Whether a statement since the last commit may have written. An aborted transaction cannot be asked."""
-        return self.guard.work != self._committed and (not self._is_usable() or self._may_have_called_volatile())
+        """Whether a statement since the last commit may have written. An aborted transaction assumes so."""
+        return self.guard.work != self._committed_work and (not self._is_usable() or self._may_have_called_volatile())
 
     def _is_usable(self) -> bool:
         return self.session.is_active and not self.guard.is_aborted
 
-    def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
-        """Listens to the end of the session's transactions, to commit a held response before its connection closes."""
+    def _commit_before_close(self, _session: Session, transaction: SessionTransaction) -> None:
+        """Commits a held response when the session's transaction ends, before the application closes its connection."""
         is_unfinished = self.is_open and self._stage is not Stage.STORED
         if is_unfinished and not transaction.parent and self.held and isinstance(self.bind, Connection):
-            # The application's own connection is about to be closed, so the response cannot wait any longer.
             response, self.held = self.held, None
             defer_callbacks(self.session, transaction)
             try:
-                self._check_unsaved(response, cleanup_is_over=True)
+                self._reject_uncommitted_writes(response, cleanup_is_over=True)
                 self._commit(response, commits_session=False)
             except Exception as error:
                 self.guard.failure = error
             self.held = response
 
-    def _check_unsaved(self, response: Response, cleanup_is_over: bool) -> None:
+    def _reject_uncommitted_writes(self, response: Response, cleanup_is_over: bool) -> None:
         """Rejects a success whose writes the application has not committed. A redirect may discard them on purpose."""
-        if not self._unsaved or self.raised or not is_success(response.status):
+        if not self._uncommitted or self.raised or not is_success(response.status):
             return
         # If the clean-up has left the session's transaction open, middleware may yet commit it.
-        may_commit_without_key = (self._unsaved.is_active and cleanup_is_over) or self._flush_suffices
+        may_commit_without_key = (self._uncommitted.is_active and cleanup_is_over) or self._flush_is_commit
         if not is_redirect(response.status) or may_commit_without_key:
             raise unsupported(
                 f"the handler returned status {response.status} with writes that the application had not committed by "
@@ -348,12 +342,12 @@ class SessionReservation(Reservation):
         else:
             self.held = response
             if not self.block:
-                self.cleanup.close()  # The session's later work belongs to the application's transaction.
+                self.exit_stack.close()  # The session's later work belongs to the application's transaction.
 
     def _note_completion(self) -> None:
-        """Records that the request has committed, which makes its after_commit callbacks due."""
+        """Notes that the request has committed, which makes its after_commit callbacks due."""
         self.matches_response = True
-        self.callbacks = self._due
+        self.callbacks = self._deferred_callbacks
         self.report.outcome = "executed"
 
     def _commit_transaction(self) -> None:
@@ -368,7 +362,7 @@ class SessionReservation(Reservation):
         if self.block and self.block.is_active:  # Middleware has begun it, and would commit after the response.
             self._commit_transaction()
         self.guard.check()
-        # A transaction that outlasts the request is that of a test fixture.
+        # A transaction that is still watched belongs to a test fixture, and counts as committed.
         if self.guard.has_committed or self.guard.is_watching:
             self._note_completion()
         elif is_success(response.status):
@@ -378,7 +372,7 @@ class SessionReservation(Reservation):
         """Commits a WAL message, which waits until the response that is about to be replayed is durable."""
         self.database.execute(AWAIT_DURABILITY.inline())
         self.transaction.commit()
-        if self.connection.in_transaction():  # A replay makes the application roll back its transaction.
+        if self.connection.in_transaction():  # The application will roll back, so another connection commits.
             with self.connection.engine.begin() as other:
                 other.exec_driver_sql(AWAIT_DURABILITY.inline())
 

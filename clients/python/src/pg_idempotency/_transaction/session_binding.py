@@ -23,15 +23,15 @@ _ANY_WRITE = update(table("pg_idempotency"))
 
 
 class Binding:
-    """Takes a connection and a transaction for the key. `cleanup` rolls back `transaction` and restores the session."""
+    """Takes a connection and a transaction for the key. `exit_stack` rolls that back and restores the session."""
 
     connection: Connection
     transaction: Transaction
 
-    def __init__(self, session: Session, guard: SqlAlchemyGuard, cleanup: ExitStack, *, flush: bool) -> None:
+    def __init__(self, session: Session, guard: SqlAlchemyGuard, exit_stack: ExitStack, *, flush: bool) -> None:
         """`flush` sends the session's pending changes first, so that they commit with the key in any case."""
-        self.session, self.guard, self.cleanup, self.bind = session, guard, cleanup, session.get_bind()
-        self._ending = cleanup.enter_context(ExitStack())
+        self.session, self.guard, self.exit_stack, self.bind = session, guard, exit_stack, session.get_bind()
+        self._connection_stack = exit_stack.enter_context(ExitStack())
         self._reject_routing()
         if current := session.get_transaction():
             self._take_over(current, flush)
@@ -39,7 +39,7 @@ class Binding:
             self.connection = self.bind
             self._begin()
         else:
-            self._own(self.bind.connect())
+            self._manage_connection(self.bind.connect())
             self._begin()
 
     def join(self) -> None:
@@ -48,10 +48,10 @@ class Binding:
         Call this after the reservation, so that the handler's rollback() cannot undo that.
         """
         session = self.session
-        self.cleanup.enter_context(replaced(session, "join_transaction_mode", "create_savepoint"))
+        self.exit_stack.enter_context(replaced(session, "join_transaction_mode", "create_savepoint"))
         session.info[JOINED] = True
-        self.cleanup.callback(session.info.pop, JOINED)
-        listen(session, "after_transaction_create", self._redirect, self.cleanup)
+        self.exit_stack.callback(session.info.pop, JOINED)
+        listen(session, "after_transaction_create", self._redirect, self.exit_stack)
         if current := session.get_transaction():
             self._enlist(current, self.connection.begin_nested(), closes=False)
             self._redirect(session, current)
@@ -62,7 +62,7 @@ class Binding:
         if not current or self.connection not in session_connections(current):
             return False
         self._enlist(current, self.transaction, closes=self.connection is not self.bind)
-        self._ending.pop_all()
+        self._connection_stack.pop_all()
         return True
 
     def _enlist(self, current: SessionTransaction, transaction: Transaction, *, closes: bool) -> None:
@@ -87,20 +87,20 @@ class Binding:
         if writer is not self.bind:
             raise unsupported(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
 
-    def _own(self, connection: Connection) -> None:
-        """Takes responsibility for closing the connection. After a cancellation, it is discarded instead of reused."""
-        self.connection = self._ending.enter_context(connection)
+    def _manage_connection(self, connection: Connection) -> None:
+        """Closes the connection when the request ends, or discards it after a cancellation."""
+        self.connection = self._connection_stack.enter_context(connection)
 
-        @self._ending.callback
-        def keep_from_pool() -> None:
-            if self.guard.blocks_pool and not connection.closed:  # A canceled handler may be about to use it.
+        @self._connection_stack.callback
+        def discard_if_canceled() -> None:
+            if self.guard.is_canceled and not connection.closed:  # The handler may be about to use it.
                 connection.invalidate()
 
     def _begin(self) -> None:
         """Begins a transaction, or a savepoint in the application's transaction, which only the application may end."""
         connection = self.connection
         self.transaction = connection.begin_nested() if connection.in_transaction() else connection.begin()
-        self._ending.callback(self.transaction.close)
+        self._connection_stack.callback(self.transaction.close)
 
     def _take_over(self, current: SessionTransaction, flush: bool) -> None:
         """Continues a transaction that authentication has begun, with its writes and its SET LOCAL ROLE."""
@@ -113,11 +113,11 @@ class Binding:
         _, transaction, session_commits, session_closes = entries.pop(connection)
         del entries[connection.engine]
         for other, *_ in entries.values():
-            self.guard.note_routed(other)
+            self.guard.note_session_connection(other)
         if session_closes:
-            self._own(connection)
+            self._manage_connection(connection)
         if session_commits:
             self.transaction = transaction
-            self._ending.callback(transaction.close)
+            self._connection_stack.callback(transaction.close)
         else:
             self._begin()

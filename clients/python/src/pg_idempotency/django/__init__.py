@@ -15,7 +15,7 @@ from .._core.install import install, migrate
 from .._database.statements import DEFAULT_SCHEMA, checked_retention, contract
 from .._http.exemption import unless_exempt
 from .._http.option_checks import check_arguments
-from .._http.options import Options, Owner
+from .._http.options import Options, Scope
 from .._http.route import Route
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names, is_ninja_operation
@@ -49,7 +49,7 @@ View = TypeVar("View", bound=Callable[..., Any])
 
 
 def idempotent(
-    *, scope: Callable[[Any], Owner], using: str = DEFAULT_DB_ALIAS, **options: Unpack[Options]
+    *, scope: Callable[[Any], Scope], using: str = DEFAULT_DB_ALIAS, **options: Unpack[Options]
 ) -> Callable[[View], View]:
     """Runs a view function or method once per Idempotency-Key, which it stores in the database `using`.
 
@@ -109,7 +109,7 @@ def idempotent(
 def idempotent_patterns(
     patterns: Iterable[URLPattern | URLResolver],
     *,
-    scope: Callable[[Any], Owner],
+    scope: Callable[[Any], Scope],
     exempt: Callable[[HttpRequest], bool] | None = None,
     using: str = DEFAULT_DB_ALIAS,
     **options: Unpack[Options],
@@ -140,7 +140,7 @@ def idempotent_patterns(
     return copies
 
 
-def _protector(route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[[Any], Any]:
+def _protector(route: Route, scope: Callable[[Any], Scope], using: str) -> Callable[[Any], Any]:
     check_arguments(scope=scope, using=using)
     return partial(in_attempt if route.mode == "attempt" else in_transaction, route=route, scope=scope, using=using)
 

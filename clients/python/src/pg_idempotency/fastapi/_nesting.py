@@ -27,7 +27,7 @@ class Nesting:
         """The work of the route's own adapters, which `_run_inner` enters after the route class's dependency."""
 
     @staticmethod
-    def of(request: Request) -> "Nesting":
+    def from_request(request: Request) -> "Nesting":
         """Returns the request's state, which the first call creates.
 
         Not kept in the ASGI scope, which an application can reuse for another route.

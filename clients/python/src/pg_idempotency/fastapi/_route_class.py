@@ -34,16 +34,16 @@ def route_class(
     async def exempt(request: Request) -> None:
         """The dependency of an exempt route. Fails if an outer adapter holds the key nevertheless."""
         try:
-            check_exemption(route_name(request.scope), holds_key=bool(Nesting.of(request).holder))
+            check_exemption(route_name(request.scope), holds_key=bool(Nesting.from_request(request).holder))
         except ConfigurationError as error:
-            Exchange.of(request).map_error(error)  # Only an adapter in transaction mode runs this early.
+            Exchange.from_request(request).map_error(error)  # Only an adapter in transaction mode runs this early.
             raise
 
     def with_first_dependency(route: Route) -> tuple[Callable[..., Any], Protection]:
         """Returns a dependency that runs first and registers the route class as the outer adapter, and that adapter."""
 
         async def defer_inner(request: Request) -> None:
-            nesting = Nesting.of(request)
+            nesting = Nesting.from_request(request)
             nesting.outermost, nesting.class_options = nesting.outermost or route, route
 
         first_dependencies.append(defer_inner)
@@ -77,7 +77,7 @@ def route_class(
 async def _run_inner(request: Request) -> AsyncIterator[None]:
     """Runs the route's own adapters, which have waited for that of the route class."""
     async with AsyncExitStack() as stack:
-        for inner in Nesting.of(request).deferred:
+        for inner in Nesting.from_request(request).deferred:
             await stack.enter_async_context(inner)
         yield
 

@@ -9,7 +9,7 @@ from sqlalchemy.orm import Session
 
 from .._http.exemption import unless_exempt
 from .._http.option_checks import check_arguments, check_options
-from .._http.options import Options, Owner
+from .._http.options import Options, Scope
 from .._http.route import Route
 from .._legacy.routes import declared
 from .._support.private_names import check_private_names
@@ -41,7 +41,7 @@ class Idempotency:
     """
 
     def __init__(
-        self, *, session: Callable[[], Session] | None = None, scope: Callable[[], Owner], **options: Unpack[Options]
+        self, *, session: Callable[[], Session] | None = None, scope: Callable[[], Scope], **options: Unpack[Options]
     ) -> None:
         check_versions("flask", "sqlalchemy")
         check_arguments(scope=scope, session=session)

@@ -15,7 +15,7 @@ from flask import Response, abort, after_this_request, current_app, request
 from .._attempt.engines import EngineSource, check_source
 from .._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, is_enclosed, mapping_errors
 from .._attempt.stream_relay import Relay
-from .._http.options import Owner
+from .._http.options import Scope
 from .._http.route import Route
 from .._support.blocking import run
 from ..errors import setup_error
@@ -41,7 +41,7 @@ def free_own_attempt() -> None:
 
 
 def protect(
-    view: Callable[..., Any], route: Route, session: Callable[[], object] | None, scope: Callable[[], Owner]
+    view: Callable[..., Any], route: Route, session: Callable[[], object] | None, scope: Callable[[], Scope]
 ) -> Callable[..., Any]:
     """Wraps a view so that it runs only after the key is claimed. `Middleware` records its response."""
     check_source(session, route.attempt_pool, allows_async=False)
@@ -114,7 +114,7 @@ class Middleware:
             run(exchange.recorded())
             raise
         # Other middleware may call the application only when the server reads the body.
-        return body.of(chunks) if exchange.route or exchange.replacement or not body.has_started else chunks
+        return body.wrap(chunks) if exchange.route or exchange.replacement or not body.has_started else chunks
 
 
 class _Body:
@@ -135,7 +135,7 @@ class _Body:
         write = self._start_response(status, headers, *error)
         return lambda chunk: (exchange.add(chunk), write(chunk))
 
-    def of(self, chunks: Iterable[bytes]) -> "_Body":
+    def wrap(self, chunks: Iterable[bytes]) -> "_Body":
         """Sets the application's body as the source of this one."""
         self._chunks, self._relay = chunks, Relay(self._exchange, _unless_replaced(self._exchange, chunks))
         return self

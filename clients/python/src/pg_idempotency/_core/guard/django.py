@@ -21,20 +21,21 @@ from .statements import SESSION_UNLOCKS, Statement
 class DjangoGuard(Guard):
     """Watches the connection inside a `with` block."""
 
-    def __init__(self, connection: Any, transaction: Callable[[], object] | None, is_record: bool = False) -> None:
-        """`transaction` is as in `Guard.before`, or None if the handler has only one."""
-        super().__init__(is_record)
-        self.connection, self.transaction = connection, transaction
-        self.is_undone = False
-        """The application has rolled back to a savepoint that precedes the reservation."""
+    def __init__(
+        self, connection: Any, identify: Callable[[], object] | None, guards_record_callback: bool = False
+    ) -> None:
+        """`identify` returns the `emulated_transaction` for `before_statement`. A callback has none."""
+        super().__init__(guards_record_callback)
+        self.connection, self.emulated_transaction = connection, identify
+        self.is_reservation_undone = False
         self._failed_unlocks: list[tuple[object, object]] = []
         self._failed_before_lock = 0
         """The number of failed unlocks before the latest lock. An equal unlock after it belongs to that lock."""
 
     def __enter__(self) -> Self:
-        self.is_undone = False
+        self.is_reservation_undone = False
         self.watch(self.connection.connection, Django(self.connection).execute)
-        # execute_wrapper() removes the last wrapper, which may be the application's by then.
+        # Not execute_wrapper(), which removes the last wrapper even if that is the application's.
         self.connection.execute_wrappers.insert(0, self._observe)
         return self
 
@@ -42,11 +43,11 @@ class DjangoGuard(Guard):
         self.is_watching = False
         self.connection.execute_wrappers.remove(self._observe)
 
-    def reservation_undone(self) -> None:
-        # For a view, this is the end of a block around the decorator, after which the view may be called again.
-        self.is_undone = True
-        if not self.transaction:  # This guards the callback of a core function, not a view.
-            super().reservation_undone()
+    def note_reservation_undone(self) -> None:
+        """Fails a callback, but not a view, which may be called again after a block around the decorator ends."""
+        self.is_reservation_undone = True
+        if not self.emulated_transaction:
+            super().note_reservation_undone()
 
     def note_session_lock(self, statement: Statement) -> None:
         super().note_session_lock(statement)
@@ -54,7 +55,7 @@ class DjangoGuard(Guard):
             self._failed_before_lock = len(self._failed_unlocks)
 
     def retry_unlocks(self) -> None:
-        """Repeats the advisory unlocks that failed in the transaction, because a rollback keeps session-level locks."""
+        """Retries the advisory unlocks that failed in the transaction, because a rollback keeps session-level locks."""
         while self._failed_unlocks and not self.connection.needs_rollback:
             unlock = self._failed_unlocks.pop()
             with best_effort("release an advisory lock"), atomic(self.connection.alias):
@@ -67,19 +68,19 @@ class DjangoGuard(Guard):
     ) -> Any:
         """An execute wrapper that shows each statement and its result to the guard."""
         try:
-            self.before(sql, parameters, self.transaction and self.transaction())
+            self.before_statement(sql, parameters, self.emulated_transaction and self.emulated_transaction())
             result = execute(sql, parameters, many, context)
         except Exception as error:
-            self.failed(error)
+            self.note_error(error)
             locks = statements[0].session_locks if len(statements := self.parse(sql)) == 1 else None
-            # Only an unlock that never ran, because the guard, Django or an aborted transaction rejected it.
+            # An unlock is retried only if it never ran: the guard, Django or an aborted transaction rejected it.
             is_rejected = error is self.failure or self.connection.needs_rollback or sqlstate(error) == "25P02"
             if is_rejected and locks and locks <= SESSION_UNLOCKS:
                 self._failed_unlocks.append((sql, parameters))
             raise
-        if (sql, parameters) in self._failed_unlocks[self._failed_before_lock :]:  # The view has repeated it.
+        if (sql, parameters) in self._failed_unlocks[self._failed_before_lock :]:  # The view has retried it.
             self._failed_unlocks.remove((sql, parameters))
-        self.after(sql, context["cursor"].rowcount)
+        self.after_statement(sql, context["cursor"].rowcount)
         return result
 
 

@@ -24,7 +24,7 @@ from ..._support.private_names import attribute_name, listen_while_in_use
 from .held import HeldCollection, HeldValue, hold_value, is_editable
 
 _KEY = "pg_idempotency_edits"
-"""The entry of `InstanceState.info`. A held collection refers to its state, so a WeakKeyDictionary would leak both."""
+"""The entry of `InstanceState.info`. A WeakKeyDictionary would leak, because a held collection refers to its state."""
 _tracked: set[int] = set()
 """The id() of each state that may have that entry. Reading `info` would create a dictionary for every other object."""
 _sessions: WeakSet[Session] = WeakSet()
@@ -39,7 +39,7 @@ class _Edits:
     def __init__(self) -> None:
         self.values: dict[str, list[HeldValue]] = {}
         self.collections: dict[str, HeldCollection] = {}
-        self.is_record = False
+        self.in_record_callback = False
 
     def __reduce__(self) -> tuple[type, tuple[()]]:
         """Becomes None when the application pickles or copies the object, which includes its `info`."""
@@ -58,8 +58,7 @@ class _Edits:
             self.values[name] = [*earlier[:1], held]
 
 
-def _edits_of(state: InstanceState[Any]) -> _Edits:
-    """Starts tracking the object, if necessary."""
+def _ensure_tracked(state: InstanceState[Any]) -> _Edits:
     if id(state) not in _tracked:
         _tracked.add(id(state))
         finalize(state, _tracked.discard, id(state))
@@ -73,21 +72,21 @@ def track(session: Session, states: Iterable[InstanceState[Any]]) -> None:
         _sessions.add(session)
         event.listen(session, "before_flush", _before_flush)
     for state in states:
-        edits = _edits_of(state)
+        edits = _ensure_tracked(state)
         for name, value in state.dict.items():
             if is_editable(value) and name in state.mapper.column_attrs and not edits.find(name, value):
                 edits.hold(name, value)
 
 
 @contextmanager
-def keeping_edits(state: InstanceState[Any], is_record: bool) -> Iterator[None]:
+def keeping_edits(state: InstanceState[Any], in_record_callback: bool) -> Iterator[None]:
     """Encloses the expiry of an object at a lock, and notes the values and collections that it removes."""
-    edits = _edits_of(state)
-    del state.info[_KEY]  # Hides the edits from `_discard`.
+    edits = _ensure_tracked(state)
+    del state.info[_KEY]  # Hides the edits from `_discard_edits`.
     values = {name: edits.find(name, state.dict.get(name)) for name in edits.values}
     collections = {name: ref(state.dict[name]) for name in _loaded_collections(state)}
     yield
-    state.info[_KEY], edits.is_record = edits, is_record
+    state.info[_KEY], edits.in_record_callback = edits, in_record_callback
     for name, held in values.items():
         if held and name not in state.dict:
             held.has_expired = True
@@ -105,14 +104,14 @@ def _loaded_collections(state: InstanceState[Any]) -> list[str]:
 
 
 def _listen_to_column(attribute: object) -> None:
-    if not event.contains(attribute, "modified", _note_modified):
-        listen_while_in_use(attribute, "set", _replace_values)
-        listen_while_in_use(attribute, "modified", _note_modified)
+    if not event.contains(attribute, "modified", _merge_on_modified):
+        listen_while_in_use(attribute, "set", _discard_on_assignment)
+        listen_while_in_use(attribute, "modified", _merge_on_modified)
 
 
 @event.listens_for(Mapper, "expire", raw=True)
-def _discard(state: InstanceState[Any], names: Collection[str] | None) -> None:
-    """The application's expire() or refresh(), and a real commit or rollback, discard edits as they always do."""
+def _discard_edits(state: InstanceState[Any], names: Collection[str] | None) -> None:
+    """Discards edits at the application's expire() or refresh(), or a real commit or rollback, as without a key."""
     if id(state) in _tracked and (edits := state.info.get(_KEY)):
         if not names:
             del state.info[_KEY]
@@ -125,44 +124,44 @@ def _discard(state: InstanceState[Any], names: Collection[str] | None) -> None:
 def _restore_values(state: InstanceState[Any], _context: object, names: Collection[str] | None) -> None:
     """Puts edited values back when their columns are reloaded, so that the callback reads its own edits."""
     if id(state) in _tracked and (edits := state.info.get(_KEY)):
-        if names is None:  # The query has populate_existing.
-            _discard(state, None)
+        if names is None:  # A query with populate_existing overwrites edits.
+            _discard_edits(state, None)
         for name in edits.values.keys() & state.dict.keys() & set(names or ()):
             for held in edits.expired(name):
                 state.dict[name] = held.after_reload(state.dict[name])
 
 
-def _replace_values(state: InstanceState[Any], _value: object, old: object, initiator: object) -> None:
+def _discard_on_assignment(state: InstanceState[Any], _value: object, old: object, initiator: object) -> None:
     """An assignment supersedes the edits of a column's expired values."""
     if id(state) in _tracked and (edits := state.info.get(_KEY)) and edits.expired(name := attribute_name(initiator)):
         replaced = edits.find(name, old)
         del edits.values[name]
-        # SQLAlchemy would compare the new value with one that already has the edits, and might find no change.
+        # Forces an UPDATE: the old value already has the edits, so SQLAlchemy might find no change.
         if replaced and replaced.is_edited:
             flag_modified(state.object, name)
 
 
-def _note_modified(state: InstanceState[Any], initiator: object) -> None:
-    """Listens to flag_modified(), which MutableDict and MutableList call too."""
+def _merge_on_modified(state: InstanceState[Any], initiator: object) -> None:
+    """Merges a column's edits at flag_modified(), which MutableDict and MutableList call too."""
     if id(state) in _tracked and (edits := state.info.get(_KEY)):
-        _store_values(state, edits, attribute_name(initiator))
+        _merge_values(state, edits, attribute_name(initiator))
 
 
-def _store_values(state: InstanceState[Any], edits: _Edits, name: str) -> None:
+def _merge_values(state: InstanceState[Any], edits: _Edits, name: str) -> None:
     """Merges the edits of a column's expired values into its current value."""
     for held in edits.expired(name):
         current = getattr(state.object, name)  # flag_modified() rejects an attribute that is not loaded.
         if held.value is not current and held.is_edited:
-            state.dict[name] = held.apply_to(current, partial(_report_conflict, state, name, edits.is_record))
+            state.dict[name] = held.apply_to(current, partial(_report_conflict, state, name, edits.in_record_callback))
 
 
-def _report_conflict(state: InstanceState[Any], name: str, is_record: bool, may_be_redone: bool) -> None:
+def _report_conflict(state: InstanceState[Any], name: str, in_record_callback: bool, may_be_redone: bool) -> None:
     problem = (
         f"{state.class_.__name__}.{name} changed after the callback read it, so an edit of the value from before the "
         "lock cannot be stored; lock first, then read and edit. See python-transactions.md#callbacks in the manual."
     )
-    # After the provider has acted, an error would lose its response.
-    if not (is_record or may_be_redone):
+    # The `record` callback only gets a warning, because an error would lose the provider's response.
+    if not (in_record_callback or may_be_redone):
         raise InvalidRequestError(problem)
     warn_once(problem)
 
@@ -171,13 +170,13 @@ def _before_flush(session: Session, *_: object) -> None:
     """Includes the edits of held values and collections in the flush, and copies the values that it stores."""
     for state in map(inspect, session.dirty):
         if id(state) in _tracked and (edits := state.info.get(_KEY)):
-            _store_collections(state, edits)
+            _merge_collections(state, edits)
             for name in set(state.mapper.column_attrs.keys()) - state.unmodified:
-                _store_values(state, edits, name)  # An edit can follow its flag_modified().
+                _merge_values(state, edits, name)  # Again, because an edit can follow its flag_modified().
                 edits.hold(name, state.dict.get(name))
 
 
-def _store_collections(state: InstanceState[Any], edits: _Edits) -> None:
+def _merge_collections(state: InstanceState[Any], edits: _Edits) -> None:
     for name, held in list(edits.collections.items()):
         if held.is_edited and (name in state.dict or not _is_stored_by_backref(state.mapper.relationships[name])):
             held.apply_to(getattr(state.object, name))

@@ -79,7 +79,7 @@ def _merge(original: object, edited: object, current: object, on_conflict: Calla
         return current
     if not (isinstance(original, dict) and isinstance(edited, dict) and isinstance(current, dict)):
         if current == original:
-            return _replace(current, edited)
+            return _replace_in_place(current, edited)
         on_conflict()
         return current
     for key in {**original, **edited}:
@@ -91,7 +91,7 @@ def _merge(original: object, edited: object, current: object, on_conflict: Calla
     return current
 
 
-def _replace(current: object, edited: object) -> object:
+def _replace_in_place(current: object, edited: object) -> object:
     if isinstance(current, list) and isinstance(edited, list):
         list.__setitem__(current, slice(None), edited)
     elif isinstance(current, set) and isinstance(edited, set):
@@ -127,5 +127,5 @@ class HeldCollection:
 
 
 def _by_id(collection: object) -> dict[int, Any]:
-    """A mapped class may define its own equality, or be unhashable."""
+    """Keys the members by id(), because a mapped class may define its own equality, or be unhashable."""
     return {id(member): member for member in collection_members(collection)}

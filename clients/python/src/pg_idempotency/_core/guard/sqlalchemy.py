@@ -30,32 +30,30 @@ _LOCKED_BY = "pg_idempotency_locked_by"
 """In a connection's `info`, the guards whose handlers have used a session-level advisory lock since its checkout."""
 _by_connection: WeakKeyDictionary[Connection, tuple["SqlAlchemyGuard", ...]] = WeakKeyDictionary()
 _by_session: WeakKeyDictionary[Session, "SqlAlchemyGuard"] = WeakKeyDictionary()
-_routed: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
+_by_session_connection: WeakKeyDictionary[Connection, "SqlAlchemyGuard"] = WeakKeyDictionary()
 """The connections that a guarded session uses besides the one that holds the key."""
-_has_called: WeakSet[Connection] = WeakSet()
-"""Second connections that have called a function, and are therefore checked for writes at COMMIT."""
-finders: list[Callable[[], object]] = [current_guard.get]
+_check_at_commit: WeakSet[Connection] = WeakSet()
+"""Second connections that have called a function, which may have written."""
+guard_finders: list[Callable[[], object]] = [current_guard.get]
 """Each returns the guard of the running code, if it knows one."""
 
 
 class SqlAlchemyGuard(Guard):
-    def __init__(self, session: Session | None, transaction: Callable[[], object], is_record: bool = False) -> None:
-        """`transaction` is as in `Guard.before`."""
-        super().__init__(is_record)
-        self.session, self.transaction = session, transaction
+    def __init__(
+        self, session: Session | None, identify: Callable[[], object], guards_record_callback: bool = False
+    ) -> None:
+        """`identify` returns the `emulated_transaction` for `before_statement`."""
+        super().__init__(guards_record_callback)
+        self.session, self.emulated_transaction = session, identify
         self.connection: Connection | None = None
         self.engine: Engine | None = None
-        self.watches_pool = True
-        """Writes on other connections of the same pool are rejected."""
-        self.blocks_pool = False
-        """Extends `blocks_sql` to the other connections of the pool."""
+        self.rejects_pool_writes = True
+        self.is_canceled = False
         self.may_commit = self.has_committed = False
         """Whether the response is stored, which permits COMMIT, and whether a COMMIT has since been sent."""
-        self.yield_to_application: Callable[[bool], bool] = _never
-        """Is called with True before a rollback is rejected, and with False before a second connection's write is.
-
-        If it returns True, the action is permitted, and the call may have stopped the guard or rolled back the request.
-        """
+        self.permit_rollback: Callable[[], bool] = _never
+        self.permit_outside_write: Callable[[], bool] = _never
+        """Both return True to prevent a rejection, and may then have stopped the guard or rolled back the request."""
 
     def attach(self, connection: Connection) -> None:
         """Starts watching the connection that holds the key. Nested calls can attach several guards to it."""
@@ -65,8 +63,8 @@ class SqlAlchemyGuard(Guard):
         if self.session:
             _by_session.setdefault(self.session, self)
 
-    def attach_at_begin(self, session: Session, cleanup: ExitStack) -> None:
-        """Waits for the session to connect, because `record` may first choose its tenant or isolation level."""
+    def attach_at_begin(self, session: Session, exit_stack: ExitStack) -> None:
+        """Waits for the session to connect, because the callback may first choose its tenant or isolation level."""
 
         def attach(_session: Session, _transaction: object, connection: Connection) -> None:
             if connection is self.connection and not self.driver_connection:
@@ -74,39 +72,38 @@ class SqlAlchemyGuard(Guard):
 
         self.engine, self.is_watching = session.get_bind().engine, True
         event.listen(session, "after_begin", attach)
-        cleanup.callback(event.remove, session, "after_begin", attach)
+        exit_stack.callback(event.remove, session, "after_begin", attach)
 
     def detach(self) -> None:
         """Stops watching, and leaves any other guards of the connection in place."""
-        # Without a reference cycle, the request's objects need no garbage collection.
-        self.is_watching, self.yield_to_application = False, _never
+        self.is_watching = False
+        self.permit_rollback = self.permit_outside_write = _never  # Breaks a reference cycle with the reservation.
         if self.connection and (guards := _by_connection.pop(self.connection, None)):
             if others := tuple(guard for guard in guards if guard is not self):
                 _by_connection[self.connection] = others
         if self.session and _by_session.get(self.session) is self:
             del _by_session[self.session]
 
-    def abandon(self) -> None:
+    def cancel(self) -> None:
         """Makes every later statement of a canceled handler fail. Its thread may still be running."""
-        self.failure, self.blocks_sql, self.blocks_pool = unsupported(AFTER_THE_END), True, True
+        self.failure, self.rejects_late_sql, self.is_canceled = unsupported(AFTER_THE_END), True, True
         if self.session:
             self.session.get_bind = lambda *_, **__: self.reject(AFTER_THE_END)  # type: ignore[method-assign]
 
-    def reservation_undone(self) -> None:
-        if not self.yield_to_application(True):
-            super().reservation_undone()
+    def note_reservation_undone(self) -> None:
+        if not self.permit_rollback():
+            super().note_reservation_undone()
 
     def note_session_lock(self, statement: Statement) -> None:
         super().note_session_lock(statement)
         if self.connection:
             self.connection.info.setdefault(_LOCKED_BY, set()).add(self)
 
-    def note_routed(self, connection: Connection) -> None:
-        """Notes a connection that the session uses."""
-        if self.is_record and not self.connection and self.shares_pool(connection):
-            self.connection = connection  # Its after_begin listeners run before `attach`, and may write.
+    def note_session_connection(self, connection: Connection) -> None:
+        if self.guards_record_callback and not self.connection and self.shares_pool(connection):
+            self.connection = connection  # Set early, because after_begin listeners may write before `attach`.
         if connection is not self.connection:
-            _routed[connection] = self
+            _by_session_connection[connection] = self
 
     def shares_pool(self, connection: Connection) -> bool:
         return self.engine is not None and connection.engine.pool is self.engine.pool
@@ -118,31 +115,31 @@ def pool_capacity(pool: Pool) -> int | None:
     return pool.size() + overflow if isinstance(pool, QueuePool) and overflow >= 0 else None
 
 
-def _never(_is_rollback: bool) -> bool:
+def _never() -> bool:
     return False
 
 
-def _running() -> SqlAlchemyGuard | None:
+def _running_guard() -> SqlAlchemyGuard | None:
     """Returns the guard of the handler that is running in this context, if it uses SQLAlchemy."""
-    for find in finders:
+    for find in guard_finders:
         if guard := find():
             return guard if isinstance(guard, SqlAlchemyGuard) else None
     return None
 
 
-def _guard_for_other(connection: Connection) -> SqlAlchemyGuard | None:
+def _guard_against_writes(connection: Connection) -> SqlAlchemyGuard | None:
     """Returns the guard that forbids writes on a connection to which no guard is attached, or None.
 
     That applies to another connection of a guarded session or its pool, and to the key's connection after a rollback.
     """
-    running, routed = _running(), _routed.get(connection)
+    running, session_guard = _running_guard(), _by_session_connection.get(connection)
     # A guarded session's other connection. After the rollback, only the handler's own threads and tasks are blocked.
-    if routed and (routed.is_watching or (routed.blocks_sql and routed is running)):
-        return routed
+    if session_guard and (session_guard.is_watching or (session_guard.rejects_late_sql and session_guard is running)):
+        return session_guard
     if running and running.connection is connection:
-        return running if running.blocks_sql else None
+        return running if running.rejects_late_sql else None
     # Another connection, while the handler runs or after it was canceled.
-    if running and ((running.is_watching and running.watches_pool) or running.blocks_pool):
+    if running and ((running.is_watching and running.rejects_pool_writes) or running.is_canceled):
         return running if running.shares_pool(connection) else None
     return None
 
@@ -153,53 +150,53 @@ def _reject_write(guard: SqlAlchemyGuard, connection: Connection) -> None:
         return
     if not guard.is_watching:
         raise unsupported(AFTER_THE_END)
-    if _routed.get(connection) is guard:
+    if _by_session_connection.get(connection) is guard:
         guard.reject_or_warn(SEVERAL_ENGINES, "a-write-bypasses-the-transaction")
-    elif not guard.yield_to_application(False):
+    elif not guard.permit_outside_write():
         guard.reject_or_warn(SECOND_CONNECTION, "a-write-bypasses-the-transaction")
 
 
 @event.listens_for(Session, "after_begin")
 def _note_connection(session: Session, _transaction: object, connection: Connection) -> None:
-    """Tells a session's guard about each connection on which the session begins a transaction."""
-    running = _running()
+    """Notifies a session's guard of each connection on which the session begins a transaction."""
+    running = _running_guard()
     if guard := _by_session.get(session) or (running if running and running.session is session else None):
-        guard.note_routed(connection)
+        guard.note_session_connection(connection)
 
 
 @event.listens_for(Engine, "before_cursor_execute")
-def _before(connection: Connection, _cursor: object, sql: str, parameters: object, *_: object) -> None:
+def _before_statement(connection: Connection, _cursor: object, sql: str, parameters: object, *_: object) -> None:
     """Shows a statement to the connection's guards, or else checks it as that of a possible second connection."""
     if guards := _by_connection.get(connection):
         for each in guards:
-            each.before(sql, parameters, each.transaction())
-    elif guard := _guard_for_other(connection):
+            each.before_statement(sql, parameters, each.emulated_transaction())
+    elif guard := _guard_against_writes(connection):
         if guard.writes_or_locks(sql):
             _reject_write(guard, connection)
-        # The check at COMMIT is a query, which could fail `record`.
-        elif not guard.is_record and any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
-            _has_called.add(connection)
+        # The `record` callback is exempt, because the check at COMMIT is a query that could fail it.
+        elif not guard.guards_record_callback and any(statement.kind is Kind.CALL for statement in guard.parse(sql)):
+            _check_at_commit.add(connection)
         if guard.route_name and guard.is_watching and guard.shares_pool(connection):
             if pool_capacity(connection.engine.pool):
                 report_shared_pool(guard.route_name)
 
 
 @event.listens_for(Engine, "after_cursor_execute")
-def _after(connection: Connection, cursor: Any, sql: str, *_: object) -> None:
+def _after_statement(connection: Connection, cursor: Any, sql: str, *_: object) -> None:
     for guard in _by_connection.get(connection, ()):
-        guard.after(sql, cursor.rowcount)
+        guard.after_statement(sql, cursor.rowcount)
 
 
 @event.listens_for(Engine, "handle_error")
-def _failed(context: Any) -> None:
+def _on_error(context: Any) -> None:
     for guard in _by_connection.get(context.connection, ()) if context.connection else ():
-        # The "commit" event precedes the COMMIT, which may be the statement that has failed.
+        # The failed statement may be COMMIT itself, which `_before_commit` has already counted as done.
         guard.has_committed = False
-        guard.failed(context.original_exception)
+        guard.note_error(context.original_exception)
 
 
 @event.listens_for(Engine, "commit")
-def _commit(connection: Connection) -> None:
+def _before_commit(connection: Connection) -> None:
     """Rejects a COMMIT of the key's transaction before the response is stored, or of a second connection's writes."""
     try:
         for guard in _by_connection.get(connection, ()):
@@ -208,27 +205,27 @@ def _commit(connection: Connection) -> None:
                 if not guard.may_commit:
                     guard.reject(ENDS_TRANSACTION)
                 guard.has_committed, guard.is_watching = not guard.is_aborted, False
-        if connection in _has_called and (other := _guard_for_other(connection)) and _has_written(connection):
+        if connection in _check_at_commit and (other := _guard_against_writes(connection)) and _has_written(connection):
             _reject_write(other, connection)
     except Exception:
-        # SQLAlchemy assumes that a failed COMMIT has ended the transaction, and would return it to the pool.
+        # Rolls back, because SQLAlchemy would return the connection to the pool with its transaction open.
         if not connection.invalidated:
             connection.connection.rollback()
         raise
 
 
 @event.listens_for(Engine, "rollback")
-def _rollback(connection: Connection) -> None:
+def _before_rollback(connection: Connection) -> None:
     """Fails the request if the handler rolls back the key's transaction, or if its connection is lost."""
     for guard in _by_connection.get(connection, ()):
-        if guard.is_watching and not guard.yield_to_application(True) and not guard.failure:
+        if guard.is_watching and not guard.permit_rollback() and not guard.failure:
             lost = UnavailableError("the connection was lost; retry with the same key")
             guard.failure = lost if connection.invalidated else unsupported(ENDS_TRANSACTION)
 
 
 @event.listens_for(Pool, "checkin")
 def _close_if_locked(_driver_connection: object, entry: ConnectionPoolEntry) -> None:
-    """Closes a connection whose unlock a guard may have rejected. Until now, middleware could hold locks on it too."""
+    """Closes a connection whose unlock a guard may have rejected. Closing it earlier would drop middleware's locks."""
     if any(guard.failure for guard in entry.info.pop(_LOCKED_BY, ())):
         entry.invalidate()
 

@@ -1,4 +1,4 @@
-"""Tells from the text of a statement what it does to the request's transaction."""
+"""Determines from the text of a statement what it does to the request's transaction."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -43,11 +43,9 @@ class Statement(NamedTuple):
     def changed_settings(self, parameters: object) -> Iterator[tuple[str | None, bool]]:
         """Yields each name, or None if it is computed, and whether the change can be local to the transaction."""
         for name, is_local in self.settings:
-            value = _value(name, parameters)
-            yield (
-                value.lower() if isinstance(value, str) else None,
-                str(_value(is_local, parameters)).lower() not in ("false", "f", "off", "no", "0"),
-            )
+            value = _operand_value(name, parameters)
+            may_be_local = str(_operand_value(is_local, parameters)).lower() not in ("false", "f", "off", "no", "0")
+            yield (value.lower() if isinstance(value, str) else None), may_be_local
 
 
 # In order: a line comment, the start of a block comment, an escape string, a string, a quoted identifier, a
@@ -57,7 +55,7 @@ _TOKEN = re.compile(
       | \$((?:[^\W\d]\w*)?)\$.*?(?:\$\1\$|\Z) | %% | %\([^)%]*\)[sbt] | %[sbt] | \$\d{1,9} | \w[\w$]* | :: | \S""",
     re.VERBOSE | re.DOTALL,
 )
-_COMMENT_EDGE = re.compile(r"/\*|\*/")
+_COMMENT_DELIMITER = re.compile(r"/\*|\*/")
 _PLAIN_WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE)\b", re.IGNORECASE)
 _NAME = re.compile(r'[\w"]')
 _POSITIONAL = ("%s", "%b", "%t")
@@ -74,8 +72,7 @@ _NOT_CALLS = frozenset(
 SESSION_LOCKS = {"pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared"}
 SESSION_UNLOCKS = {"pg_advisory_unlock", "pg_advisory_unlock_shared", "pg_advisory_unlock_all"}
 _ADVISORY_LOCKS = SESSION_LOCKS | {name.replace("_lock", "_xact_lock") for name in SESSION_LOCKS}
-# SET SCHEMA and SET SESSION AUTHORIZATION change settings that have other names.
-_SPELLED_SETTINGS = {
+_SETTING_ALIASES = {
     "schema": "search_path",
     "session": "session_authorization",
     "authorization": "session_authorization",
@@ -96,7 +93,7 @@ def _parse(sql: str) -> tuple[Statement, ...]:
     commands: list[list[Operand]] = [[]]
     position, has_body = 0, False
     for token in _tokens(sql):
-        # The commands of a function's BEGIN ATOMIC body do not run now.
+        # A function's BEGIN ATOMIC body is not split, because its commands do not run now.
         has_body = has_body or (token == "atomic" and commands[-1][-1:] == ["begin"])
         if token == ";" and not has_body:
             commands.append([])
@@ -104,7 +101,8 @@ def _parse(sql: str) -> tuple[Statement, ...]:
             commands[-1].append(position)
             position += 1
         else:
-            commands[-1].append(int(token[1:]) - 1 if token[0] == "$" and token[1:].isdecimal() else token)
+            is_numbered_parameter = token[0] == "$" and token[1:].isdecimal()
+            commands[-1].append(int(token[1:]) - 1 if is_numbered_parameter else token)
     return tuple(_classify(command) for command in commands if command)
 
 
@@ -118,8 +116,8 @@ def _tokens(sql: str) -> Iterator[str]:
         token, position = match[0], match.end()
         if token == "/*":
             depth = 1
-            while depth and (edge := _COMMENT_EDGE.search(sql, position)):
-                depth, position = depth + (1 if edge[0] == "/*" else -1), edge.end()
+            while depth and (delimiter := _COMMENT_DELIMITER.search(sql, position)):
+                depth, position = depth + (1 if delimiter[0] == "/*" else -1), delimiter.end()
         elif not token.startswith("--"):
             yield token if token[0] in '"%' else token.lower()
 
@@ -134,11 +132,11 @@ def _classify(tokens: list[Operand]) -> Statement:
     if first in ("savepoint", "release"):
         return Statement(Kind.SAVEPOINT if first == "savepoint" else Kind.RELEASE, last)
     if first in ("set", "reset"):
-        return Statement(Kind.SET, settings=(_set_command(tokens),))
+        return Statement(Kind.SET, settings=(_parse_set_command(tokens),))
     if first in ("begin", "start") and "only" in tokens:  # In a transaction, this acts as SET TRANSACTION READ ONLY.
         return _classify(["set", "transaction"])
     settings = tuple(_set_config_calls(tokens))
-    functions = _functions(tokens)
+    functions = _called_functions(tokens)
     kind, locks = _kind(tokens, functions), functions & (SESSION_LOCKS | SESSION_UNLOCKS)
     takes_lock = kind is Kind.LOCK or _locks_rows(tokens) or bool(functions & _ADVISORY_LOCKS)
     if kind is Kind.CALL and first in _QUERIES:
@@ -152,8 +150,10 @@ def _kind(tokens: list[Operand], functions: frozenset[str]) -> Kind:
     """Decides whether a command writes, locks, calls a function or only reads. An unknown command counts as a call."""
     if tokens[0] in _WRITES:
         return Kind.WRITE
+    if tokens[0] in _READS:
+        return Kind.READ
     if tokens[0] not in _QUERIES:
-        return Kind.READ if tokens[0] in _READS else Kind.LOCK if tokens[0] == "lock" else Kind.CALL
+        return Kind.LOCK if tokens[0] == "lock" else Kind.CALL
     # In a WITH query, each subcommand follows an opening parenthesis, and the main command a closing one.
     commands = {word for before, word in pairwise(tokens) if before in ("(", ")")}
     if tokens[0] == "with" and commands & {"insert", "update", "delete", "merge"}:
@@ -168,20 +168,21 @@ def _locks_rows(tokens: list[Operand]) -> bool:
     return any(before == "for" and word in ("update", "share", "no", "key") for before, word in pairwise(tokens))
 
 
-def _functions(tokens: list[Operand]) -> frozenset[str]:
+def _called_functions(tokens: list[Operand]) -> frozenset[str]:
     """Returns the names that precede a parenthesis, except for keywords and common built-in functions."""
     names = {name for name, after in pairwise(tokens) if after == "(" and isinstance(name, str)} - _NOT_CALLS
     return frozenset(name[1:-1].replace('""', '"') if name[0] == '"' else name for name in names if _NAME.match(name))
 
 
-def _set_command(tokens: list[Operand]) -> tuple[Operand, Operand]:
+def _parse_set_command(tokens: list[Operand]) -> tuple[Operand, Operand]:
     """Returns the name and is_local of a SET or RESET command, written like the arguments of set_config()."""
     is_local = tokens[1:2] == ["local"]
-    words = [str(token).strip('"').lower() for token in tokens[2 if tokens[1:2] in (["local"], ["session"]) else 1 :]]
+    name_start = 2 if tokens[1:2] in (["local"], ["session"]) else 1
+    words = [str(token).strip('"').lower() for token in tokens[name_start:]]
     name, rest = "".join(words[:1]), words[1:]
     while rest[:1] == ["."]:
         name, rest = name + "".join(rest[:2]), rest[2:]
-    return f"'{_SPELLED_SETTINGS.get(name, name)}'", "true" if is_local else "false"
+    return f"'{_SETTING_ALIASES.get(name, name)}'", "true" if is_local else "false"
 
 
 def _set_config_calls(tokens: list[Operand]) -> Iterator[tuple[Operand, Operand]]:
@@ -190,7 +191,7 @@ def _set_config_calls(tokens: list[Operand]) -> Iterator[tuple[Operand, Operand]
         if token in ("set_config", '"set_config"') and tokens[start + 1 : start + 2] == ["("]:
             arguments: list[list[Operand]] = [[]]
             depth = 0
-            for each in map(tokens.__getitem__, range(start + 2, len(tokens))):
+            for each in map(tokens.__getitem__, range(start + 2, len(tokens))):  # Avoids a slice's copy.
                 depth += (each in ("(", "[")) - (each in (")", "]"))
                 if depth < 0:
                     break
@@ -198,17 +199,17 @@ def _set_config_calls(tokens: list[Operand]) -> Iterator[tuple[Operand, Operand]
                     arguments.append([])
                 else:
                     arguments[-1].append(each)
-            yield _operand(arguments[0]), _operand(arguments[-1])
+            yield _to_operand(arguments[0]), _to_operand(arguments[-1])
 
 
-def _operand(tokens: list[Operand]) -> Operand:
+def _to_operand(tokens: list[Operand]) -> Operand:
     """Returns the only value of an argument, without its cast, or "" for another expression."""
     if tokens[:2] == ["cast", "("] and tokens[3:4] == ["as"] and len(tokens) == 6:  # CAST(value AS type)
         return tokens[2]
     return tokens[0] if len(tokens) == 1 or (len(tokens) == 3 and tokens[1] == "::") else ""
 
 
-def _value(operand: Operand, parameters: object) -> object:
+def _operand_value(operand: Operand, parameters: object) -> object:
     """Returns the value of a parameter, string literal or Boolean literal, or None for any other operand."""
     if isinstance(operand, int):
         return parameters[operand] if isinstance(parameters, Sequence) and operand < len(parameters) else None

@@ -14,7 +14,7 @@ from django.http import HttpResponse
 
 from ..._attempt.exchange import NAME, Exchange, RouteAttempt, Skipped, mapping_errors
 from ..._http.nesting import check_nested
-from ..._http.options import Owner
+from ..._http.options import Scope
 from ..._http.route import SAFE_METHODS, Route
 from ..._support.blocking import run
 from ...errors import ConfigurationError, setup_error
@@ -39,7 +39,7 @@ def current_attempt(request: Any) -> RouteAttempt | None:
     return exchange.attempt if exchange else None
 
 
-def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Scope], using: str) -> Callable[..., Any]:
     """Wraps a view so that it runs only after the key is claimed. The middleware records its response."""
     if route.attempt_pool is not None:
         from ..._attempt.engines import check_source
@@ -94,7 +94,7 @@ def _blocking(function: Callable[..., Any]) -> Callable[..., Any]:
     return _to_sync(function) if iscoroutinefunction(function) else function
 
 
-def _claim(route: Route, scope: Callable[[Any], Owner], using: str, request: Any) -> Exchange | None:
+def _claim(route: Route, scope: Callable[[Any], Scope], using: str, request: Any) -> Exchange | None:
     """Claims the key, and returns the exchange, or None for an unprotected request. Raises `Skipped` for a replay."""
     exchange: Exchange | None = request.META.get(NAME)
     if exchange and exchange.route:

@@ -25,7 +25,7 @@ class AliasSource:
         address = *(settings[name] for name in ("HOST", "PORT", "NAME", "USER")), settings["OPTIONS"].get("service")
         # An idle connection would keep the test runner from dropping its database.
         is_test = (settings["NAME"] or "").startswith(settings["TEST"]["NAME"] or TEST_DATABASE_PREFIX)
-        pool = Pool.of(connections, (self._connection.alias, address), keeps_idle=not is_test)
+        pool = Pool.get(connections, (self._connection.alias, address), keeps_idle=not is_test)
         return BlockingStore(partial(pool.execute, lambda: link(self.connect())))
 
     def connect(self) -> Any:

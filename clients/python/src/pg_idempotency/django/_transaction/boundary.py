@@ -18,9 +18,9 @@ from django.core.handlers.exception import response_for_exception
 from .._own_responses import roll_back_request_transactions
 from .reservation import CLIENT_ERRORS, Exchange, Stage, status_of
 
-# The request whose view `_call` is running, and the exchanges that it has adopted.
+# The request whose view `_finish_after` is running, and the exchanges that it has adopted.
 _current: ContextVar[tuple[Any, list[Exchange]] | None] = ContextVar("pg_idempotency_view", default=None)
-# An attribute of the request: its exchanges, for `_report`.
+# An attribute of the request: its exchanges, for `_report_after`.
 _ADOPTED = "_idempotency_adopted"
 
 
@@ -33,14 +33,14 @@ class Replaced(Exception):
 
 @cache
 def install() -> None:
-    """Patches Django once, so that a synchronous view runs inside `_call`, ATOMIC_REQUESTS and then `_report`."""
+    """Patches Django once, to wrap a synchronous view in `_finish_after`, ATOMIC_REQUESTS and then `_report_after`."""
     make_view_atomic = BaseHandler.make_view_atomic
 
     @wraps(make_view_atomic)
     def with_boundary(handler: BaseHandler, view: Any) -> Any:
         if iscoroutinefunction(view):
             return make_view_atomic(handler, view)
-        return _Wrapper(_report, make_view_atomic(handler, _Wrapper(partial(_call, handler), view)))
+        return _Wrapper(_report_after, make_view_atomic(handler, _Wrapper(partial(_finish_after, handler), view)))
 
     BaseHandler.make_view_atomic = with_boundary  # type: ignore[assignment,method-assign]
 
@@ -60,16 +60,16 @@ class _Wrapper:
 
 
 def adopt(exchange: Exchange) -> bool:
-    """Makes `_call` responsible for finishing the exchange.
+    """Makes `_finish_after` responsible for finishing the exchange.
 
     Returns False if no handler of Django is running the view, as when a test calls it directly.
     """
-    running = _current.get()
-    # REST framework wraps the request in another object, but both have the same META.
-    if not running or running[0].META is not exchange.request.META:
+    request, exchanges = _current.get() or (None, [])
+    # META is compared, because REST framework wraps the request in another object.
+    if request is None or request.META is not exchange.request.META:
         return False
-    if exchange not in running[1]:
-        running[1].append(exchange)
+    if exchange not in exchanges:
+        exchanges.append(exchange)
     exchange.is_adopted = True
     return True
 
@@ -79,7 +79,7 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
 
     `middleware` runs the process_exception hooks. Raises the exception again if no writes depend on the response.
     """
-    if exchange.in_request_transaction or exchange.guard.is_undone:
+    if exchange.in_request_transaction or exchange.guard.is_reservation_undone:
         raise error
     exchange.handler_raised(error)
     if not exchange.is_open and not exchange.lost_writes:
@@ -87,7 +87,7 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
     if middleware and (response := middleware(error, exchange.request)):
         roll_back_request_transactions(keep=exchange.using)
         return response
-    # Outside Django's handler, only a client error whose writes keep_committed_writes keeps needs a response.
+    # Outside Django's handler, a response is needed only to keep a client error's writes.
     if not middleware and not (isinstance(error, CLIENT_ERRORS) and exchange.is_open and exchange.keeps_writes()):
         raise error
     if not isinstance(error, CLIENT_ERRORS):
@@ -96,11 +96,8 @@ def respond(exchange: Exchange, error: Exception, middleware: Callable[..., Any]
     return response_for_exception(exchange.request, error)
 
 
-def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
-    """Calls the view, and then `on_outcome`.
-
-    Runs outside the transaction of ATOMIC_REQUESTS, which decides the outcome.
-    """
+def _report_after(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Calls the view, and then `on_outcome`. Runs outside ATOMIC_REQUESTS, whose transaction decides the outcome."""
     status = 500
     try:
         response = view(request, *args, **kwargs)
@@ -111,11 +108,11 @@ def _report(view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any
         raise
     finally:
         for exchange in vars(request).pop(_ADOPTED, ()):
-            exchange.guard.retry_unlocks()  # With ATOMIC_REQUESTS, the rollback follows `close`.
+            exchange.guard.retry_unlocks()  # Again, because ATOMIC_REQUESTS rolls back after `close`.
             exchange.report.end(status)
 
 
-def _call(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
+def _finish_after(handler: BaseHandler, view: Callable[..., Any], request: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Calls the view, and then commits or rolls back each adopted exchange that its decorator has left unfinished."""
     exchanges: list[Exchange] = []
     vars(request)[_ADOPTED] = exchanges

@@ -12,7 +12,7 @@ from django.db import connections
 from ... import http
 from ..._database.drivers import Django
 from ..._http.nesting import check_nested
-from ..._http.options import Owner
+from ..._http.options import Scope
 from ..._http.route import Route
 from ...errors import setup_error
 from .._nesting import Enclosing, check_enclosing
@@ -22,7 +22,7 @@ from . import boundary, ninja, rest_framework
 from .reservation import Exchange, Stage
 
 
-def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Owner], using: str) -> Callable[..., Any]:
+def protect(view: Callable[..., Any], route: Route, scope: Callable[[Any], Scope], using: str) -> Callable[..., Any]:
     """Wraps a view so that it runs in the key's transaction. The view's framework determines when that ends."""
     if iscoroutinefunction(view):
         raise setup_error(

@@ -21,10 +21,7 @@ _outermost: WeakSet[object] = WeakSet()
 
 
 def prepare(wrapper: Any, route: Route) -> None:
-    """Adds the OpenAPI description and `_finishing` to a view.
-
-    Takes effect only if the view is later registered as an operation.
-    """
+    """Adds the OpenAPI description and `_finishing` to a view, in case it is later registered as an operation."""
     from ninja.decorators import decorate_view
     from ninja.utils import contribute_operation_callback
 

@@ -54,21 +54,21 @@ class Exchange(Reservation):
         super().__init__(route, report, route_name(request))
         self.request, self.using, self.connection = request, using, connections[using]
         self.database = Django(self.connection)
-        self.guard = DjangoGuard(self.connection, self._handlers_transaction)
+        self.guard = DjangoGuard(self.connection, self._emulated_transaction)
         self.stage = Stage.BETWEEN_RUNS
         self.has_committed = self.is_replay = False
-        self.is_enclosed = self.in_request_transaction = False
-        """Whether an atomic block was already open, and whether the database also has ATOMIC_REQUESTS."""
+        self.has_outer_block = False
+        self.in_request_transaction = False
+        """There is an outer block, and the database has ATOMIC_REQUESTS."""
         self.is_adopted = False
         """`boundary` finishes the exchange after an exception, and sends the report."""
         self.is_key_freed = False
         """The key and the view's work are undone. The transaction has only the writes of error handlers."""
         self.replacement: HttpResponse | None = None
         """A replay or an error response, which is sent instead of the view's."""
-        self.cleanup, self.watching = ExitStack(), ExitStack()
-        """Closing the first ends the atomic block, and closing the second removes the guard."""
+        self.block_stack, self.guard_stack = ExitStack(), ExitStack()
         self.runs = 0
-        self._identity: dict[str, str] = {}
+        self._fingerprint: dict[str, str] = {}
         """The request's fingerprint. Empty until the body has been read."""
 
     def run(self, view: Callable[[], Any]) -> Any:
@@ -82,7 +82,7 @@ class Exchange(Reservation):
         self.replacement = self.guard.before_write = None
         try:
             if replay := self._begin():
-                self._end(commit=True)
+                self._end_block(commit=True)
                 self.is_replay, self.replacement = True, django_response(replay)
             else:
                 return view()
@@ -91,14 +91,14 @@ class Exchange(Reservation):
             if not isinstance(error, Exception):
                 self.close()
                 raise
-            # The view has not run if reading the body or reserving the key has failed.
-            if not self._identity or self.report.outcome == "failed":
+            # Only an error from before the view is reported: one in reading the body or reserving the key.
+            if not self._fingerprint or self.report.outcome == "failed":
                 self.report.note_error(error)
             if problem := http.problem(self.guard.failure or error):
                 self._roll_back()
                 self.replacement = problem_response(problem)
             else:
-                self._expect_error_handler()
+                self._prepare_for_error_handler()
                 raise
         finally:
             if self.stage is Stage.RUNNING:
@@ -115,7 +115,7 @@ class Exchange(Reservation):
         self.raised = True
         if self.is_key_freed:
             self._roll_back()
-        # The handler's queries would fail in a transaction that is marked for rollback.
+        # The block of ATOMIC_REQUESTS stays open, because a rollback mark would fail the error handler's queries.
         elif self.is_open and not self.in_request_transaction:
             status = getattr(error, "status_code", 400 if isinstance(error, CLIENT_ERRORS) else None)
             self.close_unless_written(status if isinstance(status, int) else None)
@@ -152,12 +152,12 @@ class Exchange(Reservation):
             if self.is_open:
                 if hasattr(response, "render"):
                     response = response.render()
-                self._commit_or_roll_back(_read(self.route, response))
+                self._commit_or_roll_back(_buffer_response(self.route, response))
             self.check_status(response.status_code)
             return response
         except Exception as error:
             self.close()
-            # After COMMIT, the error comes from an on_commit callback.
+            # After COMMIT, the error is an on_commit callback's, so it is passed on.
             if self.has_committed or not (problem := http.problem(error)):
                 raise
             return problem_response(problem)
@@ -166,44 +166,44 @@ class Exchange(Reservation):
 
     def close(self) -> None:
         self._roll_back()
-        self.watching.close()
+        self.guard_stack.close()
         self.guard.retry_unlocks()
 
     def _begin(self) -> http.Response | None:
         """Opens the atomic block and reserves the key, unless an earlier run holds it. Returns any stored response."""
-        if self.is_open and not self.guard.is_undone and not self.is_key_freed:
+        if self.is_open and not self.guard.is_reservation_undone and not self.is_key_freed:
             return None
-        if not self._identity:  # The body is read before a transaction begins.
-            self._identity = fingerprint(self.request, self.route.max_request_bytes)
-        self.watching.close()
+        if not self._fingerprint:  # The body is read before a transaction begins.
+            self._fingerprint = fingerprint(self.request, self.route.max_request_bytes)
+        self.guard_stack.close()
         self.is_key_freed = self.lost_writes = False
         if not self.is_open:
             is_outermost = not self.database.in_transaction()
-            self.is_enclosed = self.database.in_block()
-            self.in_request_transaction = self.is_enclosed and self.connection.settings_dict["ATOMIC_REQUESTS"]
-            self.cleanup.enter_context(transaction.atomic(self.using, savepoint=not self.in_request_transaction))
+            self.has_outer_block = self.database.in_block()
+            self.in_request_transaction = self.has_outer_block and self.connection.settings_dict["ATOMIC_REQUESTS"]
+            self.block_stack.enter_context(transaction.atomic(self.using, savepoint=not self.in_request_transaction))
             self.is_open = True
             if is_outermost:
-                self._note_commit()
-        replay = self.reserve(self._identity, self.request.META.get("HTTP_ACCEPT_ENCODING"))
+                self._watch_for_commit()
+        replay = self.reserve(self._fingerprint, self.request.META.get("HTTP_ACCEPT_ENCODING"))
         if not replay:
             self.guard.failure, self.guard.emulates_commits = None, not self.in_request_transaction
-            self.watching.enter_context(self.guard).enter()
-            self.watching.callback(self.guard.leave)
+            self.guard_stack.enter_context(self.guard).enter()
+            self.guard_stack.callback(self.guard.leave)
             check_gevent(self.name, self.guard.driver_connection)
         return replay
 
-    def _note_commit(self) -> None:
+    def _watch_for_commit(self) -> None:
         """Arranges for `has_committed` to be set at COMMIT, before the view's own on_commit callbacks can fail."""
         self.connection.on_commit(lambda: setattr(self, "has_committed", True))
 
-    def _expect_error_handler(self) -> None:
+    def _prepare_for_error_handler(self) -> None:
         """Prepares for an error handler's queries: frees the key before its first write, or now if none could run."""
         if not self.is_open or self.in_request_transaction:
             return
-        if not self.is_enclosed and (self.guard.is_aborted or self.connection.needs_rollback):
+        if not self.has_outer_block and (self.guard.is_aborted or self.connection.needs_rollback):
             self._free_key()  # Every query would fail.
-        elif self.is_enclosed or not self.route.keep_committed_writes:
+        elif self.has_outer_block or not self.route.keep_committed_writes:
             self.guard.before_write = self._free_key
 
     def _free_key(self) -> None:
@@ -212,37 +212,39 @@ class Exchange(Reservation):
         The error handler's writes, such as an audit row, can then commit as they do without a key.
         """
         connection = self.connection
-        if self.is_enclosed and not self.guard.is_undone:  # The statement belongs to the application's block.
-            return
+        if self.has_outer_block and not self.guard.is_reservation_undone:
+            return  # The statement belongs to the application's block.
         if not self.guard.is_aborted and not connection.needs_rollback:
             self.note_discarded_writes()
         self.lost_writes, connection.needs_rollback = any(self.guard.work), False
         try:
-            base = self.guard.restart(self.database.execute, [*filter(None, connection.savepoint_ids)])
+            base = self.guard.undo_reservation(self.database.execute, [*filter(None, connection.savepoint_ids)])
         except Error:  # The connection is lost.
             return self._roll_back()
         self.is_key_freed = True
         # Drops the on_commit callbacks of the undone work. hook[0] has the savepoints that were open at the time.
         connection.run_on_commit[:] = [hook for hook in connection.run_on_commit if base and base not in hook[0]]
         if not base:
-            self._note_commit()
+            self._watch_for_commit()
 
-    def _handlers_transaction(self) -> object:
+    def _emulated_transaction(self) -> object:
         """Returns an object that identifies the transaction in which the next statement would run without a key.
 
-        Without a key, there would be one block fewer, and a statement outside any block would commit by itself.
+        One of the open atomic blocks is ours, so this is the outermost of the others.
         """
         blocks = self.database.blocks()
-        return object() if len(blocks) < 2 else blocks[0] if self.is_enclosed else blocks[1]
+        if len(blocks) < 2:
+            return object()  # Each statement would commit by itself.
+        return blocks[0] if self.has_outer_block else blocks[1]
 
     def _commit_or_roll_back(self, response: http.Response) -> None:
         """Stores the response and commits if the rules allow it, and otherwise rolls back."""
         if self.has_failed(response):
             self.matches_response = True
         elif not self.connection.needs_rollback and self._ensure_key(response) and self.try_store(response):
-            self.watching.close()
+            self.guard_stack.close()
             try:
-                self._end(commit=True)
+                self._end_block(commit=True)
             except Exception as error:
                 if self.has_committed:
                     self._note_completion()
@@ -264,7 +266,7 @@ class Exchange(Reservation):
         if self.route.on_outcome is not None and self.is_adopted and is_pending:
             self.report.outcome = "freed"
             connection.on_commit(lambda: setattr(self.report, "outcome", "executed"))
-            connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # The view's callbacks may fail.
+            connection.run_on_commit.insert(0, connection.run_on_commit.pop())  # First, in case another fails.
 
     def _ensure_key(self, response: http.Response) -> bool:
         """Returns whether the transaction holds the key, so that the response can be stored.
@@ -273,7 +275,7 @@ class Exchange(Reservation):
         """
         if self.is_key_freed and is_success(response.status):
             self.is_key_freed = False
-            if not self.lost_writes and self.reserve(self._identity, None):
+            if not self.lost_writes and self.reserve(self._fingerprint, None):
                 raise InProgressError("a concurrent request has used the key; retry with the same key")
             return not self.lost_writes
         return not self.is_key_freed
@@ -281,19 +283,20 @@ class Exchange(Reservation):
     def _roll_back(self) -> None:
         """Ends the block without the key. After `_free_key`, it has only an error handler's writes, which commit."""
         if self.is_open:
-            is_aborted, self.guard.is_watching = self.guard.is_aborted or self.connection.needs_rollback, False
-            # An application's own block that is aborted would have been rolled back as well.
-            if any(self.guard.work) and not self.is_key_freed and not (self.is_enclosed and is_aborted):
+            is_aborted = self.guard.is_aborted or self.connection.needs_rollback
+            self.guard.is_watching = False
+            # Writes in an aborted outer block are not lost, because they would also roll back without a key.
+            if any(self.guard.work) and not self.is_key_freed and not (self.has_outer_block and is_aborted):
                 self.lost_writes = True
             with suppress(Error):  # The server rolls back the transaction of a lost connection.
-                self._end(commit=self.is_key_freed and not is_aborted and not self.guard.failure)
+                self._end_block(commit=self.is_key_freed and not is_aborted and not self.guard.failure)
             self.has_committed = self.is_key_freed = False
 
-    def _end(self, *, commit: bool) -> None:
+    def _end_block(self, *, commit: bool) -> None:
         self.is_open = False
         if not commit:
             self.connection.needs_rollback = True
-        self.cleanup.close()
+        self.block_stack.close()
 
 
 def status_of(error: BaseException) -> int:
@@ -301,7 +304,7 @@ def status_of(error: BaseException) -> int:
     return 400 if isinstance(error, (*CLIENT_ERRORS, MultiPartParserError)) else 500
 
 
-def _read(route: Route, response: Any) -> http.Response:
+def _buffer_response(route: Route, response: Any) -> http.Response:
     """Reads the whole response for storing, and gives a consumed stream its content back."""
     if getattr(response, "is_async", False):
         raise unsupported("an asynchronous streaming response cannot be read in the view's transaction")

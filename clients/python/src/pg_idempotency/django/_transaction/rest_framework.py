@@ -27,7 +27,7 @@ def dispatching_view(request: Any) -> Any:
 
 
 def _reaches_api_view(view: type) -> bool:
-    """Whether every override of dispatch() refers to another dispatch()."""
+    """Whether APIView.dispatch() runs, judging by whether each override mentions another dispatch()."""
     for base in view.__mro__:
         if base.__module__ == "rest_framework.views":
             return True
@@ -70,7 +70,7 @@ def _override(exchange: Exchange, view: Any) -> None:
     handle_exception, finalize_response = view.handle_exception, view.finalize_response
 
     def handle(error: Exception) -> Any:
-        """Tells the exchange about the exception, and then calls the view's own handle_exception."""
+        """Reports the exception to the exchange, and then calls the view's own handle_exception."""
         if exchange.replacement is not None:
             return exchange.replacement
         try:

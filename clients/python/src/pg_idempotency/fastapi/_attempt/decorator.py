@@ -52,7 +52,7 @@ class _Context:
         self.exchange: AsgiExchange | None = request.scope.get(NAME)
         self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
         self._request, self._route, self._tasks, self._report, self._claim = request, route, tasks, report, claim
-        self._nesting = Nesting.of(request)
+        self._nesting = Nesting.from_request(request)
         # A route class claims the key only in the endpoint's wrapper. The route's own adapter in transaction mode runs
         # before that, and must already see that the key is taken.
         if self._nesting.class_options is route:

@@ -62,7 +62,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
         if not isinstance(request, Request):  # A router's dependencies also run for its WebSockets.
             yield
             return
-        nesting, work = Nesting.of(request), protecting(request, key_scope, session, sent, tasks)
+        nesting, work = Nesting.from_request(request), protecting(request, key_scope, session, sent, tasks)
         if nesting.class_options and nesting.class_options is not route:
             nesting.deferred.append(work)
             yield
@@ -78,7 +78,7 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
 
         Only yields if the request is unprotected, or if an outer adapter already holds the key.
         """
-        exchange, nesting = Exchange.of(request), Nesting.of(request)
+        exchange, nesting = Exchange.from_request(request), Nesting.from_request(request)
         try:
             nesting.register(request, route)
             if nesting.holder and exchange.reservation:
@@ -96,10 +96,10 @@ def dependency(route: Route, get_session: Callable[..., object], scope: Callable
                 has_exit_code = dependencies.inspect(get_session, inspected)
                 exchange.tasks, exchange.has_exit_code = tasks, has_exit_code and not route.is_legacy
                 identity = await fingerprint(request, route.max_request_bytes)
-                await _await_turn(request, exchange, reservation)
+                await _await_slot(request, exchange, reservation)
                 begin = partial(reservation.begin, identity, header(request, "accept-encoding"))
                 if replay := await exchange.run(begin, connecting):
-                    # FastAPI calls this dependency even if it has skipped a permission check before it.
+                    # No replay if FastAPI has skipped an earlier dependency, which may check permissions.
                     dependencies.check_earlier()
                     exchange.replacement = replay
                     raise Replayed
@@ -145,16 +145,16 @@ def _prepare(
             "a request uses several threads; yield a Session instead of a scoped_session",
             "a-handler-cannot-run-in-the-transaction",
         )
-    session, inner = current_session(session), _sync_session(session)
-    if inner.bind is None or getattr(inner, "binds", None) or inner.get_bind() is not inner.bind:
+    session, sync = current_session(session), _sync_session(session)
+    if sync.bind is None or getattr(sync, "binds", None) or sync.get_bind() is not sync.bind:
         raise unsupported(
             "the session must be bound to a single engine, and must not override get_bind()",
             "a-write-bypasses-the-transaction",
         )
-    if not route.supports(SqlAlchemy(inner)):
+    if not route.supports(SqlAlchemy(sync)):
         return None
-    reservation = SessionReservation(inner, route, report, route_name(request.scope))
-    Exchange.of(request).hold(request, session, reservation)
+    reservation = SessionReservation(sync, route, report, route_name(request.scope))
+    Exchange.from_request(request).attach(request, session, reservation)
     return reservation
 
 
@@ -163,7 +163,7 @@ def _sync_session(session: Any) -> Any:
     return getattr(session, "sync_session", session)
 
 
-async def _await_turn(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
+async def _await_slot(request: Request, exchange: Exchange, reservation: SessionReservation) -> None:
     """Waits for a slot under the concurrency limit for this kind of handler and pool, if there is one."""
     bind, transaction = reservation.bind, reservation.session.get_transaction()
     if not bind.dialect.is_async and (loop := exchange.schedule.loop):
@@ -172,9 +172,9 @@ async def _await_turn(request: Request, exchange: Exchange, reservation: Session
     if not isinstance(bind, Engine) or (transaction and session_connections(transaction)):
         return
     if not is_async(request.scope["route"].endpoint):
-        await exchange.turn.enter_async_context(scheduling.within_thread_limit(bind.pool))
+        await exchange.slot.enter_async_context(scheduling.within_thread_limit(bind.pool))
     elif not (bind.dialect.is_async or transaction):
-        await exchange.turn.enter_async_context(scheduling.leaving_a_connection(bind.pool))
+        await exchange.slot.enter_async_context(scheduling.within_pool_limit(bind.pool))
 
 
 async def _discarded_response(_request: Request, _error: Exception) -> Response:
@@ -184,7 +184,7 @@ async def _discarded_response(_request: Request, _error: Exception) -> Response:
 
 def request_key(request: Request) -> str:
     """Returns the request's Idempotency-Key, or raises `InvalidKeyError`. Enables error mapping for the request."""
-    Exchange.of(request).maps_errors = True
+    Exchange.from_request(request).maps_errors = True
     return parse_key(header(request, "idempotency-key"))
 
 
@@ -196,7 +196,7 @@ async def fingerprint(request: Request, max_request_bytes: int = MAX_REQUEST_BYT
     Raises `ConfigurationError` if the stream was already read, and `RequestTooLargeError` for a body above
     `max_request_bytes`.
     """
-    exchange = Exchange.of(request)
+    exchange = Exchange.from_request(request)
     exchange.maps_errors, exchange.max_request_bytes = True, max_request_bytes
     check_request_size(exchange.received, max_request_bytes)
     return await identify(request, max_request_bytes)

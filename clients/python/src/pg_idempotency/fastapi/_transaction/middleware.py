@@ -4,7 +4,7 @@ It replaces the ASGI `send` and `receive` of the route. FastAPI sends a response
 without it a client could see a success whose transaction then fails to commit.
 
 `HoldResponses` creates an `Exchange` for every request. For a keyed request, the dependency in `dependency.py` calls
-`hold` and reserves the key. The events then occur in one of these orders:
+`attach` and reserves the key. The events then occur in one of these orders:
 
 1. Replay, or an error of the package: `replacement` is set, `send` discards the application's response, and
    `HoldResponses` sends the replacement.
@@ -46,7 +46,7 @@ from .scheduling import Schedule
 
 T = TypeVar("T")
 _SCOPE_KEY = "pg_idempotency"
-_NOT_FINAL = UnavailableError, ConfigurationError
+_RETRYABLE = UnavailableError, ConfigurationError
 _MOUNTED = (
     "middleware of a mounted application stands between the route and Idempotency.init_app; "
     "call init_app on the mounted application"
@@ -65,13 +65,12 @@ class Exchange:
 
     Attributes:
 
-    - `scope`, `server_receive`, `_send`: the ASGI arguments that the middleware was called with.
     - `schedule`: gives the request its own threads while its transaction is open.
-    - `app`, `task`: the application and the task of the middleware, which `hold` compares with the route's.
+    - `app`, `task`: the application and the task of the middleware, which `attach` compares with the route's.
     - `received`, `max_request_bytes`: the bytes of the request body so far, and their limit.
     - `maps_errors`: the request has used a key or a fingerprint, so the package's errors become problem+json.
     - `started`: the response is being passed to the server, and can no longer be replaced.
-    - `session`, `reservation`: the route's Session or AsyncSession, and its transaction. None until `hold`.
+    - `session`, `reservation`: the route's Session or AsyncSession, and its transaction. None until `attach`.
     - `report`: the event for `on_outcome`. An invalid key has a report but no reservation.
     - `replacement`: a replay or an error response, which is sent instead of the application's response.
     - `head`, `body`: the buffered "http.response.start" message and body. Empty until the application responds.
@@ -79,9 +78,8 @@ class Exchange:
     - `timeout`: cancels the application if the body does not end within `response_timeout` after `head`.
     - `is_canceled`: `cancel` has taken over the rollback, so `close` must not use the session.
     - `lock`: held during work on a synchronous session, so that a rollback cannot run concurrently with it.
-    - `tasks`: the request's background tasks.
     - `has_exit_code`: a dependency may write after its `yield`, so the response should wait for it.
-    - `turn`: holds the request's slot under the concurrency limits of `scheduling`, until the transaction ends.
+    - `slot`: the request's place under the concurrency limits of `scheduling`, until the transaction ends.
     """
 
     def __init__(self, scope: Scope, receive: Receive, send: Send, schedule: Schedule) -> None:
@@ -100,23 +98,23 @@ class Exchange:
         self.is_canceled, self.lock = False, threading.Lock()
         self.tasks: BackgroundTasks | None = None
         self.has_exit_code = False
-        self.turn = AsyncExitStack()
+        self.slot = AsyncExitStack()
 
     @staticmethod
-    def of(request: Request) -> "Exchange":
+    def from_request(request: Request) -> "Exchange":
         exchange = request.scope.get(_SCOPE_KEY)
         if not isinstance(exchange, Exchange):
             raise setup_error("call Idempotency.init_app(app) before the application starts")
         return exchange
 
-    def hold(self, request: Request, session: Any, reservation: SessionReservation) -> None:
+    def attach(self, request: Request, session: Any, reservation: SessionReservation) -> None:
         """Attaches the reservation, so that `send` buffers the response while the transaction is open."""
-        # @app.middleware runs the route in another task, which can end before its response arrives here.
+        # Rejects a mounted application's @app.middleware, whose task can end before its response arrives here.
         if request.scope.get("app") is not self.app and anyio.get_current_task() != self.task:
             raise setup_error(_MOUNTED)
         self.session, self.reservation, self.schedule.reservation = session, reservation, reservation
         self.report = reservation.report
-        # A file that the server sends by path could not be stored.
+        # Disables pathsend, because a file that the server sends could not be stored.
         extensions = self.scope.get("extensions") or {}
         self.scope["extensions"] = {name: extensions[name] for name in extensions if name != "http.response.pathsend"}
 
@@ -130,14 +128,14 @@ class Exchange:
                 result: T = await self.session.run_sync(lambda _: work())
             elif self.reservation and self.reservation.can_end_in_this_thread():
                 # Any await would let the next request block the loop on this transaction's locks.
-                result = self._locked(work)
+                result = self._run_locked(work)
             else:
                 # With a new limiter, a commit or rollback never waits for threads that are blocked on its locks.
                 limiter = limiter or anyio.CapacityLimiter(1)
-                result = await anyio.to_thread.run_sync(self._locked, work, limiter=limiter, abandon_on_cancel=True)
+                result = await anyio.to_thread.run_sync(self._run_locked, work, limiter=limiter, abandon_on_cancel=True)
         return result
 
-    def _locked(self, work: Callable[[], T]) -> T:
+    def _run_locked(self, work: Callable[[], T]) -> T:
         with self.lock:
             return work()
 
@@ -150,7 +148,7 @@ class Exchange:
                 await self.run(self.reservation.close)
             elif not self.is_canceled:
                 self.reservation.close()  # This only removes listeners.
-            await self.turn.aclose()
+            await self.slot.aclose()
 
     async def cancel(self) -> None:
         """Rolls back without waiting for the handler, whose thread cannot be stopped."""
@@ -158,14 +156,14 @@ class Exchange:
         if not reservation or self.is_canceled or reservation.matches_response:
             return await self.close()
         self.is_canceled, self.timeout.deadline = True, math.inf
-        reservation.guard.abandon()
+        reservation.guard.cancel()
         reservation.guard.leave()
 
         def end_after_work() -> None:
             reservation.interrupt()
-            self._locked(reservation.close)
+            self._run_locked(reservation.close)
 
-        if self.lock.locked():  # The thread may be waiting for a connection.
+        if self.lock.locked():  # In the background, because the running work may be waiting for a connection.
             threading.Thread(target=end_after_work, name="pg-idempotency-rollback", daemon=True).start()
         else:
             await self.run(partial(_interrupt_and_close, reservation))
@@ -179,12 +177,12 @@ class Exchange:
             self.map_error((reservation and reservation.guard.failure) or error)
             if reservation and not self.replacement and not self.head:
                 reservation.note_exception()
-                await self.run(partial(reservation.fail, error, _status(error)))
+                await self.run(partial(reservation.fail, error, _default_status(error)))
                 # An error handler can still turn the exception into a success that keeps the writes.
                 if reservation.is_open:
                     return
             elif reservation and not self.head:
-                reservation.guard.blocks_sql = True
+                reservation.guard.rejects_late_sql = True
         await self.close()
 
     async def handler_returned(self) -> None:
@@ -244,9 +242,9 @@ class Exchange:
         if not (self.held and self.reservation):
             return
         if self.reservation.is_open:
-            await self._finish(self.reservation.conclude)
+            await self._run_commit_step(self.reservation.finish_held)
         self.reservation.guard.leave()
-        await self.turn.aclose()
+        await self.slot.aclose()
         response, self.held, self.started = self.held, None, True
         if self.reservation.callbacks:
             await self.run(self.reservation.run_after_commit)
@@ -258,18 +256,17 @@ class Exchange:
         self.timeout.deadline = math.inf
         self.schedule.check_committing_thread()
         response = http.Response(self.head["status"], decoded(self.head.get("headers", ())), bytes(self.body))
-        # The session's dependency decides whether uncommitted writes would have survived without a key.
-        keeps = keeps_writes_after(reservation.route, response.status)
-        # FastAPI runs background tasks before a dependency's exit code, so waiting for that code would run them before
-        # COMMIT. If there are tasks, exit code alone is therefore no reason to wait.
-        tasks = self.tasks
-        expects_work = not reservation.raised and (keeps or (self.has_exit_code and not (tasks and tasks.tasks)))
-        await self._finish(partial(reservation.finish, response, expects_work=expects_work))
+        # To keep uncommitted writes, the response must wait for the session's dependency, which may commit them.
+        keeps_writes = keeps_writes_after(reservation.route, response.status)
+        # FastAPI runs background tasks before exit code, so waiting for that code would run them before COMMIT.
+        waits_for_exit_code = self.has_exit_code and not (self.tasks and self.tasks.tasks)
+        cleanup_may_write = not reservation.raised and (keeps_writes or waits_for_exit_code)
+        await self._run_commit_step(partial(reservation.finish, response, cleanup_may_write=cleanup_may_write))
         self.held = response
         if not reservation.is_open:
             await self.release()
 
-    async def _finish(self, work: Callable[[], None]) -> None:
+    async def _run_commit_step(self, work: Callable[[], None]) -> None:
         """Runs a step that may commit. If that fails with a known error, an error response replaces the handler's."""
         try:
             await self.run(work)
@@ -278,7 +275,7 @@ class Exchange:
             raise
 
 
-def _status(error: Exception) -> int | None:
+def _default_status(error: Exception) -> int | None:
     """Returns the status that FastAPI sends for an exception by default, or None for an unexpected exception."""
     if isinstance(error, StarletteException):
         return error.status_code
@@ -313,7 +310,8 @@ class HoldResponses:
         except Exception as error:
             # A held response may have committed, so only an error that tells the client to retry with the same key can
             # replace it. Otherwise, errors are mapped only for a request that has used this package.
-            if isinstance(classify(error), _NOT_FINAL) if exchange.held else exchange.maps_errors:
+            may_replace = isinstance(classify(error), _RETRYABLE) if exchange.held else exchange.maps_errors
+            if may_replace:
                 exchange.map_error(error)
             if not exchange.replacement:
                 raise

@@ -25,10 +25,10 @@ _MAX_INSPECTED = 4096
 
 
 class Dependencies:
-    """The dependency tree of one request. `own` is the function of the calling dependency."""
+    """The dependency tree of one request. `adapter` is the function of the package's dependency."""
 
-    def __init__(self, request: Request, own: Callable[..., object]) -> None:
-        self.request, self.own = request, own
+    def __init__(self, request: Request, adapter: Callable[..., object]) -> None:
+        self.request, self.adapter = request, adapter
         self.overrides = getattr(request.app, "dependency_overrides", {})
 
     def check_earlier(self) -> None:
@@ -37,7 +37,7 @@ class Dependencies:
         Body parameters are not checked. The body is in the fingerprint, so a replay has one that FastAPI has accepted.
         """
         order = list(self._walk(self._tree))
-        position = [each.call for each in order].index(self.own)
+        position = [each.call for each in order].index(self.adapter)
         if any(map(self._errors, order[:position])):
             raise RequestValidationError([error for each in order for error in self._errors(each)])
 
@@ -57,13 +57,14 @@ class Dependencies:
 
     def _check_single_session(self, session: object) -> None:
         """Rejects a second session for the handler or a later dependency, whose work would commit without the key."""
-        own = next(each for each in self._walk(self._tree) if each.call is self.own)
-        shared = {dependency_cache_key(child) for child in own.dependencies if child.call == session}
+        adapter = next(each for each in self._walk(self._tree) if each.call is self.adapter)
+        shared = {dependency_cache_key(child) for child in adapter.dependencies if child.call == session}
         is_later = False
         for branch in self._tree.dependencies:
             children = list(self._walk(branch))
-            # A branch has a name if it is a parameter of the handler.
-            for child in children if is_later or branch.name is not None else ():
+            is_handler_parameter = branch.name is not None
+            checked = children if is_later or is_handler_parameter else []
+            for child in checked:
                 if child.call == session and (not child.use_cache or dependency_cache_key(child) not in shared):
                     raise unsupported(
                         "FastAPI would create a second session, whose work would commit without the key; depend "
@@ -71,7 +72,7 @@ class Dependencies:
                         "scopes=...) from the handler's parameters to dependencies=[...], before idempotent()",
                         "a-write-bypasses-the-transaction",
                     )
-            is_later = is_later or any(child.call is self.own for child in children)
+            is_later = is_later or any(child.call is self.adapter for child in children)
 
     def _have_exit_code(self, session: object) -> bool:
         """Whether a dependency may write to the session after its `yield`.
@@ -80,7 +81,7 @@ class Dependencies:
         """
         for each in list(self._walk(self._tree))[:-1]:  # The last entry is the handler itself.
             code = _generator_code(self.overrides.get(each.call, each.call))
-            if not code or code is self.own.__code__:  # This also skips a nested adapter.
+            if not code or code is self.adapter.__code__:  # This also skips a nested adapter.
                 continue
             if each.call == session:
                 if "commit" in code.co_names:
@@ -93,7 +94,7 @@ class Dependencies:
     def _tree(self) -> Dependant:
         """The root of the route's dependencies, which must include the calling dependency."""
         tree: Dependant = route_dependant(self.request.scope)
-        if not any(each.call is self.own for each in self._walk(tree)):
+        if not any(each.call is self.adapter for each in self._walk(tree)):
             raise ConfigurationError("this version of FastAPI is not supported; upgrade pg-idempotency")
         return tree
 

@@ -27,8 +27,8 @@ from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
 from .._request import OUTSIDE, route_name
 
-_TURN_TIMEOUT = 30  # SQLAlchemy's default for pool_timeout.
-_turns: RunVar[WeakKeyDictionary[Pool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
+_SLOT_TIMEOUT = 30  # SQLAlchemy's default for pool_timeout.
+_semaphores: RunVar[WeakKeyDictionary[Pool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
 
 
 class BlockedLoop:
@@ -41,14 +41,14 @@ class BlockedLoop:
         self._protected: set[str] = set()
 
     def note_blocker(self, name: str) -> None:
-        """Records the first code that runs a blocking query on the loop, and warns for each protected route so far."""
+        """Notes the first code that runs a blocking query on the loop, and warns for each protected route so far."""
         if not self._blocker and asyncio.current_task() not in self.lifespans:
             self._blocker = name
             for protected in sorted(self._protected):
                 report_event_loop(protected, name)
 
     def note_protected(self, name: str) -> None:
-        """Records a protected route with a synchronous session, and warns if some code has blocked the loop."""
+        """Notes a protected route with a synchronous session, and warns if some code has blocked the loop."""
         if self._blocker and name not in self._protected:
             report_event_loop(name, self._blocker)
         self._protected.add(name)
@@ -126,14 +126,14 @@ def _note_blocking(connection: Connection, *_: object) -> None:
             watched.note_blocker(route_name(schedule.scope) if (schedule := current.get()) else OUTSIDE)
 
 
-def leaving_a_connection(pool: Any) -> AbstractAsyncContextManager[None]:
+def within_pool_limit(pool: Any) -> AbstractAsyncContextManager[None]:
     """Admits one request fewer than the pool has connections, for handlers that may use it on the event loop.
 
     A reservation takes its connection in a thread, and then needs the loop. If reservations had every connection, a
     request without a key would block the loop until the pool's timeout.
     """
     capacity = pool_capacity(pool)
-    return _turn(pool, max(capacity - 1, 1), pool.timeout()) if capacity else nullcontext()
+    return _hold_slot(pool, max(capacity - 1, 1), pool.timeout()) if capacity else nullcontext()
 
 
 def within_thread_limit(pool: Pool) -> AbstractAsyncContextManager[None]:
@@ -142,15 +142,17 @@ def within_thread_limit(pool: Pool) -> AbstractAsyncContextManager[None]:
     Keyed requests bypass AnyIO's thread limit, so nothing else would limit their connections.
     """
     threads = to_thread.current_default_thread_limiter().total_tokens
-    return nullcontext() if pool_capacity(pool) or threads == math.inf else _turn(pool, int(threads), _TURN_TIMEOUT)
+    if pool_capacity(pool) or threads == math.inf:
+        return nullcontext()
+    return _hold_slot(pool, int(threads), _SLOT_TIMEOUT)
 
 
 @asynccontextmanager
-async def _turn(pool: Pool, limit: int, timeout: float) -> AsyncIterator[None]:
+async def _hold_slot(pool: Pool, limit: int, timeout: float) -> AsyncIterator[None]:
     """Holds one of the pool's `limit` slots during the block. After `timeout` seconds, continues without a slot."""
-    if (turns := _turns.get(None)) is None:
-        _turns.set(turns := WeakKeyDictionary())
-    semaphore = turns.setdefault(pool, anyio.Semaphore(limit))
+    if (semaphores := _semaphores.get(None)) is None:
+        _semaphores.set(semaphores := WeakKeyDictionary())
+    semaphore = semaphores.setdefault(pool, anyio.Semaphore(limit))
     # A handler that holds a slot may itself be waiting for this request, so an unlimited wait could deadlock.
     with anyio.move_on_after(timeout) as waiting:
         await semaphore.acquire()

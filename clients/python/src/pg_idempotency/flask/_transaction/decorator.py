@@ -29,10 +29,10 @@ from werkzeug.exceptions import HTTPException
 
 from ... import http
 from ..._core.guard.rules import Guard
-from ..._core.guard.sqlalchemy import finders
+from ..._core.guard.sqlalchemy import guard_finders
 from ..._database.drivers import SqlAlchemy
 from ..._http.events import Report
-from ..._http.options import Owner
+from ..._http.options import Scope
 from ..._http.route import Route
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError
@@ -42,20 +42,20 @@ from .teardown import send_after_teardown
 # Keys of request.environ. _THREAD identifies the request's own thread, and _RUNNING is present while the view runs.
 _RESERVATION = "pg_idempotency.reservation"
 _REPORT = "pg_idempotency.report"
-_IDENTITY = "pg_idempotency.fingerprint"
+_FINGERPRINT = "pg_idempotency.fingerprint"
 _THREAD = "pg_idempotency.thread"
 _RUNNING = "pg_idempotency.running"
 
 
 def protect(
-    view: Callable[..., Any], route: Route, session: Callable[[], Session], scope: Callable[[], Owner]
+    view: Callable[..., Any], route: Route, session: Callable[[], Session], scope: Callable[[], Scope]
 ) -> Callable[..., Any]:
     """Wraps a view so that it runs in the key's transaction, or is skipped for a replay."""
 
     @wraps(view)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
         handler = partial(current_app.ensure_sync(view), *args, **kwargs)
-        # A decorated method may call another, as with super().
+        # The key is already held if one decorated method calls another, as with super().
         if _RUNNING in request.environ:
             return handler()
         # A retry decorator calls the view again, in the same transaction.
@@ -70,18 +70,18 @@ def protect(
             raise_mapped(error)
         if replay:
             _discard()
-            _respond(replay)
+            _abort_with(replay)
         return _run(reservation, handler) if reservation else handler()
 
     return wrapper
 
 
-def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[], Owner]) -> SessionReservation | None:
+def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[], Scope]) -> SessionReservation | None:
     """Checks the key and the session, and creates the reservation. Returns None for an unprotected request."""
     sent = route.sent_key(request.method, request.headers.get)
     if not route.applies(request.method, sent):
         return None
-    # A retry decorator can begin a second reservation.
+    # The report is reused if a retry decorator begins a second reservation.
     report: Report = request.environ.get(_REPORT) or route.report(sent)
     with report.sending_errors():
         report.key = route.key(scope(), sent)
@@ -100,11 +100,11 @@ def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[
 
 def _begin(reservation: SessionReservation) -> http.Response | None:
     """Reserves the key and schedules `_finish`, or returns the stored response."""
-    _notice_error_handlers(current_app)
-    if _IDENTITY not in request.environ:  # The body is read before a connection is taken.
-        request.environ[_IDENTITY] = fingerprint(reservation.route.max_request_bytes)
+    _wrap_exception_handling(current_app)
+    if _FINGERPRINT not in request.environ:  # The body is read before a connection is taken.
+        request.environ[_FINGERPRINT] = fingerprint(reservation.route.max_request_bytes)
     request.environ[_RESERVATION] = reservation
-    replay = reservation.begin(request.environ[_IDENTITY], request.headers.get("Accept-Encoding"))
+    replay = reservation.begin(request.environ[_FINGERPRINT], request.headers.get("Accept-Encoding"))
     if not replay:
         reservation.guard.enter()
         # This runs after outer decorators and error handlers, and before the after_request functions.
@@ -123,7 +123,7 @@ def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
             _discard()
         elif problem := http.problem(reservation.guard.failure or error):
             _discard()
-            _respond(problem)
+            _abort_with(problem)
         raise
     finally:
         del request.environ[_RUNNING]
@@ -135,7 +135,7 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
         return response
     try:
         if reservation.is_open:
-            reservation.finish(_read(reservation.route, response))
+            reservation.finish(_buffer_response(reservation.route, response))
         else:
             reservation.check_status(response.status_code)
     except Exception as error:
@@ -173,15 +173,15 @@ def _guard_of_request() -> Guard | None:
     return reservation.guard if reservation else None
 
 
-finders.append(_guard_of_request)
+guard_finders.append(_guard_of_request)
 
 
-def _notice_error_handlers(app: Flask) -> None:
-    """Wraps handle_user_exception once, to tell the reservation of an exception before its error handler runs.
+def _wrap_exception_handling(app: Flask) -> None:
+    """Wraps handle_user_exception once, to notify the reservation of an exception before its error handler runs.
 
     Flask has no signal for an exception that it passes to an error handler.
     """
-    # Only the first caller gets its own object back, even if several threads arrive at once.
+    # setdefault() is atomic, so only one thread wraps the method.
     if app.extensions.setdefault(__name__, first := object()) is not first:
         return
     handle = app.handle_user_exception
@@ -209,7 +209,7 @@ def _unhandled_exception(_app: object, **_: object) -> None:
 
 
 @request_tearing_down.connect
-def _torn_down(_app: object, exc: object = None, **_: object) -> None:
+def _end_at_teardown(_app: object, exc: object = None, **_: object) -> None:
     """Ends a request that has no response. The teardown of a copied request context must not end it."""
     environ = request.environ if has_request_context() else {}
     if environ.get(_THREAD) == get_ident() and _RUNNING not in environ:
@@ -221,7 +221,7 @@ def _torn_down(_app: object, exc: object = None, **_: object) -> None:
 
 
 @request_finished.connect
-def _hold(app: Flask, response: Response, **_: object) -> None:
+def _hold_or_report(app: Flask, response: Response, **_: object) -> None:
     """Delays the response until after the teardown if the transaction is still open, and else reports the outcome."""
     if reservation := open_reservation():
         send_after_teardown(app, response, reservation)
@@ -229,7 +229,7 @@ def _hold(app: Flask, response: Response, **_: object) -> None:
         report.end(response.status_code)
 
 
-def _read(route: Route, response: Response) -> http.Response:
+def _buffer_response(route: Route, response: Response) -> http.Response:
     """Reads the whole response for storing, and replaces its consumed body with the bytes."""
     try:
         body = route.read_body(response.iter_encoded())
@@ -245,11 +245,11 @@ def _read(route: Route, response: Response) -> http.Response:
 def raise_mapped(error: Exception) -> NoReturn:
     """Aborts the request with the error's problem+json response, or raises the error if it has none."""
     if problem := http.problem(error):
-        _respond(problem)
+        _abort_with(problem)
     raise error
 
 
-def _respond(source: http.Response) -> NoReturn:
+def _abort_with(source: http.Response) -> NoReturn:
     """Aborts the request with this response.
 
     Skips outer decorators, whose changes a stored response already contains, and overrides error handlers.

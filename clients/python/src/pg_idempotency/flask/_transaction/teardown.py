@@ -58,17 +58,17 @@ class _Body:
         self.close: Callable[[], object] = weakref.finalize(self, _close, reservation)
 
     def __iter__(self) -> Iterator[bytes]:
-        response = self._conclude()
+        response = self._finish_held()
         self.reservation.report.end(response.status_code)
         body: Any = response(self.environ, self.start_response)
         with closing(body):
             yield from body
 
-    def _conclude(self) -> Response:
+    def _finish_held(self) -> Response:
         """Ends the transaction and runs the after_commit callbacks. Returns the response, or an error in its place."""
         try:
             # A test may have pushed an application context, whose teardown is then still to come.
-            self.reservation.conclude(cleanup_is_over=not has_app_context())
+            self.reservation.finish_held(cleanup_is_over=not has_app_context())
         except Exception as error:
             self.response.close()
             return self._error_response(error)
