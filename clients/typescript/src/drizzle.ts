@@ -2,7 +2,7 @@ import { sql } from 'drizzle-orm';
 import type { ClientBase, Pool, PoolClient } from 'pg';
 import type { Row } from './database/columns.js';
 import { exclusive } from './database/concurrent-calls.js';
-import { guard, isPool, type Query } from './database/connection.js';
+import { addErrorListeners, isPool, type Query } from './database/connection.js';
 import type { Driver } from './database/driver.js';
 import { ConfigurationError } from './database/errors.js';
 import { callbackTransaction, driverPools, supervise } from './database/shared-transaction/callback.js';
@@ -29,7 +29,7 @@ export function fromDrizzle<Tx extends Executor>(db: {
     },
   };
   if (pool) {
-    guard(pool);
+    addErrorListeners(pool);
     driverPools.set(driver, pool);
   }
   return driver;
@@ -50,9 +50,8 @@ async function transact<Tx extends Executor, T>(
       const session = sessionOf(tx);
       if (!session) return work(tx, (text, values) => execute(tx, text, values));
       // The callback gets its own session, whose queries fail after a rollback.
-      return supervise((shared = callbackTransaction(session.client, pool)), (client, query) =>
-        work(derive(tx, { session: derive(session, { client }) }), query),
-      );
+      shared = callbackTransaction(session.client, pool);
+      return supervise(shared, (client, query) => work(derive(tx, { session: derive(session, { client }) }), query));
     });
   try {
     const result = await observeConnect(db, pool, begin, (client) => (release = client.release.bind(client)));
@@ -69,7 +68,7 @@ async function transact<Tx extends Executor, T>(
   }
 }
 
-/** Defines the members, because an assignment could reach `base` through a proxy. */
+/** Returns an object that inherits from `base`. It avoids assignments, which could reach `base` through a proxy. */
 const derive = <T extends object>(base: T, members: object): T =>
   Object.create(base, Object.getOwnPropertyDescriptors(members)) as T;
 
@@ -94,7 +93,7 @@ function observeConnect<T>(db: object, pool: Pool | undefined, begin: () => T, o
   }
 }
 
-/** Returns the transaction's session if it uses node-postgres. Drizzle has no public way to its client. */
+/** Returns the transaction's session if it uses node-postgres. Drizzle does not expose its client. */
 function sessionOf(tx: object): { client: ClientBase } | undefined {
   const { session } = tx as { session?: { client: ClientBase } };
   if (session?.client && 'processID' in session.client) return session;

@@ -1,7 +1,7 @@
 // One request's run: it begins the attempt, renews the lease and records the outcome.
 import { track, untrack } from '../core/drain.js';
 import { Lease, LEASE_MS } from '../core/lease.js';
-import { BEGIN_WAIT_MS, type KnownOutcome, NOT_RECORDED, Ownership } from '../core/ownership.js';
+import { BEGIN_WAIT_MS, type KnownOutcome, NOT_RECORDED, Worker } from '../core/worker.js';
 import { backoff, retry } from '../core/reconnect.js';
 import { Result } from '../core/result.js';
 import type { Row } from '../database/columns.js';
@@ -99,7 +99,7 @@ class Attempt implements RouteAttempt {
 type Ending = () => Promise<RequestOutcome>;
 
 export class Claim {
-  readonly owner: Ownership;
+  readonly worker: Worker;
   readonly maxResponseBytes: number;
   readonly lease: Lease;
   /** The status of the response that `substitute` has replaced. */
@@ -126,31 +126,31 @@ export class Claim {
     private readonly log: Log,
   ) {
     // Fastify's logger is off by default, so the warning about an unknown outcome does not use it.
-    this.owner = new Ownership(key, (call) => connections.call(call), options.log);
-    this.lease = new Lease(options.leaseMs ?? LEASE_MS, () => connections.call(this.owner.renewal(this.lease.ms)));
+    this.worker = new Worker(key, (call) => connections.call(call), options.log);
+    this.lease = new Lease(options.leaseMs ?? LEASE_MS, () => connections.call(this.worker.renewal(this.lease.ms)));
     this.maxResponseBytes = options.maxResponseBytes ?? MAX_RESPONSE_BYTES;
   }
 
   /** Calls `begin_attempt`. If it acquires the key, call `start` or `cancel`. After an error, the key is released. */
   async begin(request: Fingerprint): Promise<Row> {
-    const { owner } = this;
-    let mayOwn = false;
-    let isOwner = false;
-    track(owner);
+    const { worker } = this;
+    let mayHaveAcquired = false;
+    let isAcquired = false;
+    track(worker);
     try {
-      const call = owner.begin(BEGUN, request, this.lease.ms, BEGIN_WAIT_MS);
-      const row = await this.connections.call(call, () => (mayOwn = true));
+      const call = worker.begin(BEGUN, request, this.lease.ms, BEGIN_WAIT_MS);
+      const row = await this.connections.call(call, () => (mayHaveAcquired = true));
       if (row.state !== 'acquired') return row;
-      mayOwn = true;
-      await owner.readHistory(Number(row.attempt));
-      isOwner = true;
+      mayHaveAcquired = true;
+      await worker.readHistory(Number(row.attempt));
+      isAcquired = true;
       return row;
     } catch (error) {
-      mayOwn ||= isUnreadable(error);
+      mayHaveAcquired ||= isUnreadable(error);
       throw error;
     } finally {
-      if (!isOwner && mayOwn) void this.cancel(ignore);
-      else if (!isOwner) untrack(owner);
+      if (!isAcquired && mayHaveAcquired) void this.cancel(ignore);
+      else if (!isAcquired) untrack(worker);
     }
   }
 
@@ -159,7 +159,7 @@ export class Claim {
    * someone will find out what the earlier run did.
    */
   async readContract(): Promise<void> {
-    this.withholdsRefusals = this.owner.mayHaveActed && (await this.owner.needsReconciliation());
+    this.withholdsRefusals = this.worker.mayHaveActed && (await this.worker.needsReconciliation());
   }
 
   /**
@@ -168,7 +168,7 @@ export class Claim {
    */
   start(request: object, row: Row, outerHeaders: HeaderList): void {
     const { attemptTimeoutMs = ATTEMPT_TIMEOUT_MS } = this.options;
-    const { key, mayHaveActed } = this.owner;
+    const { key, mayHaveActed } = this.worker;
     const providerKey = row.provider_key as string;
     (request as Claimed)[ATTEMPT] = new Attempt(this, key.key, providerKey, Number(row.attempt), mayHaveActed);
     this.outerHeaders = outerHeaders;
@@ -208,13 +208,13 @@ export class Claim {
 
   /** Releases the attempt of a handler that has not started. */
   cancel(log: Log): Promise<void> {
-    const { owner } = this;
+    const { worker } = this;
     clearTimeout(this.timeout);
     this.knownOutcome ??= 'released';
-    const release: Ending = () => owner.cancel('the handler did not start').then(() => 'failed');
+    const release: Ending = () => worker.cancel('the handler did not start').then(() => 'failed');
     const onEnd = (result?: RequestOutcome) => {
-      if (!result) owner.warn(NOT_RECORDED);
-      untrack(owner);
+      if (!result) worker.warn(NOT_RECORDED);
+      untrack(worker);
     };
     return (this.finished ??= this.persist(release, log, onEnd));
   }
@@ -226,7 +226,7 @@ export class Claim {
   finish(outcome: Captured | string, hasStopped: boolean): Promise<void> {
     if (this.finished) return this.finished;
     clearTimeout(this.timeout);
-    track(this.owner); // `timeOut` may have stopped `drainAttempts` from waiting for this run.
+    track(this.worker); // `timeOut` may have stopped `drainAttempts` from waiting for this run.
     const onEnd = this.conclude.bind(this);
     return (this.finished = this.decide(outcome, hasStopped).then((ending) => this.persist(ending, this.log, onEnd)));
   }
@@ -235,9 +235,9 @@ export class Claim {
    * Reports the outcome, and stops `drainAttempts` from waiting for this run. No result means that recording failed.
    */
   private conclude(result?: RequestOutcome): void {
-    if (!result) this.owner.warn(NOT_RECORDED);
+    if (!result) this.worker.warn(NOT_RECORDED);
     this.report.send(result ?? 'unknown');
-    untrack(this.owner);
+    untrack(this.worker);
   }
 
   /** Chooses how the run ends: by storing the response, releasing the attempt, or giving up without a result. */
@@ -250,7 +250,7 @@ export class Claim {
     const note = typeof outcome === 'string' ? outcome : `status ${outcome.status}`;
     if (this.isNotPerformed && !this.isTimedOut) {
       this.knownOutcome = 'released';
-      return () => this.owner.release(note).then(() => 'freed');
+      return () => this.worker.release(note).then(() => 'freed');
     }
     if (typeof outcome === 'string' || this.isNotPerformed || this.rejection) return () => this.giveUp(note, mayRepeat);
     const { status, headers, body } = outcome;
@@ -269,7 +269,7 @@ export class Claim {
 
   /** Ends the run without a result. The outcome becomes unknown, unless `mayRepeat` and the contract allow a retry. */
   private async giveUp(note: string, mayRepeat: boolean): Promise<RequestOutcome> {
-    const isReleased = await (mayRepeat ? this.owner.fail(note) : this.owner.markUnknown(note));
+    const isReleased = await (mayRepeat ? this.worker.fail(note) : this.worker.markUnknown(note));
     return isReleased ? 'failed' : 'unknown';
   }
 
@@ -278,13 +278,13 @@ export class Claim {
    * contract lists the status as transient, ends the run without a result instead.
    */
   private async store({ status, headers, body }: Captured, mayRepeat: boolean): Promise<RequestOutcome> {
-    const { owner, connections } = this;
+    const { worker, connections } = this;
     // This call can release the attempt. If no retry may run, it is rolled back, and only its result is used.
-    const transient = await owner.failIfTransient(status, mayRepeat ? undefined : (call) => connections.dryRun(call));
+    const transient = await worker.failIfTransient(status, mayRepeat ? undefined : (call) => connections.dryRun(call));
     if (transient && !mayRepeat) return this.giveUp(`transient status ${status}`, false);
     if (transient) return transient.isReleased ? 'failed' : 'unknown';
 
-    const complete = (result: Result<unknown>) => owner.key.finish(result, STATE, owner.token);
+    const complete = (result: Result<unknown>) => worker.key.finish(result, STATE, worker.token);
     const response = { status, headers: ownHeaders(headers, this.outerHeaders), body: body ?? Buffer.alloc(0) };
     if (body && this.options.storeBody !== false) {
       try {
@@ -296,7 +296,7 @@ export class Claim {
     }
     // An older database reports a transient status only by rejecting the completion. The marker has status 410, so a
     // completion with the real status is tried first, and rolled back.
-    if (isError(status) && !(await owner.isCurrent()))
+    if (isError(status) && !(await worker.isCurrent()))
       await connections.dryRun(complete(new Result(null, { httpStatus: status })));
     await connections.call(complete(toStoredResult({ storeBody: false }, response)));
     return 'executed';
@@ -315,7 +315,7 @@ export class Claim {
         if (!isWaiting) {
           isWaiting = true;
           log(notRecorded(error));
-          if (this.knownOutcome) this.owner.warnOfWait(this.knownOutcome);
+          if (this.knownOutcome) this.worker.warnOfWait(this.knownOutcome);
           resolve();
         }
         return true;

@@ -1,7 +1,7 @@
 // The package's own connections. Each is held for one statement, and never while a handler runs.
 import type { ClientBase, Pool, PoolConfig } from 'pg';
 import type { Row } from '../database/columns.js';
-import { connect, guard, queryOf } from '../database/connection.js';
+import { addErrorListeners, connect, queryOf } from '../database/connection.js';
 import { UnavailableError } from '../database/errors.js';
 import { declareTypes } from '../database/prepared-statements.js';
 import { classify, isConnectionError, markConnectionError } from '../database/server-errors.js';
@@ -40,7 +40,7 @@ function copyOf(source: Source): Pool {
     idleTimeoutMillis: source.options.idleTimeoutMillis || IDLE_TIMEOUT_MS,
     allowExitOnIdle: true,
   });
-  guard(copy);
+  addErrorListeners(copy);
   // The application's listeners may set the role or other session state.
   copy.on('connect', (client) => source.emit('connect', client));
   source.on('remove', function close() {
@@ -57,7 +57,7 @@ export const isUnavailable = (error: unknown): boolean => classify(error) instan
 
 export class Connections {
   constructor(private readonly options: { pool: Pool; attemptPool?: Pool }) {
-    if (options.attemptPool) guard(this.pool);
+    if (options.attemptPool) addErrorListeners(this.pool);
     else if (!('unref' in ((options.pool as Source).Client?.prototype ?? {}))) {
       throw setupError(
         "mode 'attempt' needs a pool of node-postgres 8.11 or later, or the option attemptPool",

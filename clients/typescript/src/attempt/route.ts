@@ -71,7 +71,7 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
         throw setupError(`mode 'attempt' cannot see the response; ${exchange.missing}`, 'a-route-is-not-set-up');
       const request = await this.fingerprint(exchange);
       const [claim, row] = await orFormer(request, (sent) => this.poll(exchange, key, sent, report));
-      if (row.state === 'unknown' && !(await claim.owner.needsReconciliation())) {
+      if (row.state === 'unknown' && !(await claim.worker.needsReconciliation())) {
         report.send('unknown');
         return finalUnknown();
       }
@@ -129,8 +129,8 @@ export class AttemptRoute<Request extends object> extends Route<Request> {
    * Ends the run and throws if the default operation is repeatable. To find out, it tries `retry_attempt`, which fails
    * for any other contract. `mayHaveActed` is no proof, because an older database sets it for every later run.
    */
-  private async rejectRepeatableDefault({ owner }: Claim): Promise<void> {
-    if (owner.key.operation !== DEFAULT_OPERATION || !owner.mayHaveActed) return;
-    if (await owner.retry('the default operation is repeatable')) throw new ConfigurationError(REPEATABLE_DEFAULT);
+  private async rejectRepeatableDefault({ worker }: Claim): Promise<void> {
+    if (worker.key.operation !== DEFAULT_OPERATION || !worker.mayHaveActed) return;
+    if (await worker.retry('the default operation is repeatable')) throw new ConfigurationError(REPEATABLE_DEFAULT);
   }
 }

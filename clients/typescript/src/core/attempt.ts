@@ -24,7 +24,7 @@ import { orFormer } from './former-request.js';
 import { Lease, LEASE_MS } from './lease.js';
 import { essential, FUNCTION, milliseconds, readOptions, readValue, type Rules } from './option-rules.js';
 import { type Options, RULES } from './options.js';
-import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Ownership } from './ownership.js';
+import { BEGIN_WAIT_MS, type Commit, NOT_RECORDED, Worker } from './worker.js';
 import { Reconnection, requireWritable } from './reconnect.js';
 import { isFinished, type Outcome, type Result, toOutcome, toResult, unfinishedError } from './result.js';
 
@@ -112,9 +112,9 @@ export async function attempt<R, T, Tx = ClientBase>(
   const driver = toDriver(database);
   const commit: Commit = (statement) => driver.transaction((_, query) => statement.run(query));
   const name = new Key(options.schema, checkName('scope', scope), operation, checkName('key', key));
-  const owner = new Ownership(name, commit);
-  const reconnection = new Reconnection(database, owner, leaseMs);
-  track(owner);
+  const worker = new Worker(name, commit);
+  const reconnection = new Reconnection(database, worker, leaseMs);
+  track(worker);
   try {
     if (await isInOpenTransaction(database)) {
       throw new InTransactionError(
@@ -126,7 +126,7 @@ export async function attempt<R, T, Tx = ClientBase>(
       );
     }
     const row = await orFormer(request, (sent) =>
-      claim(driver, owner, reconnection, owner.begin(BEGUN, sent, leaseMs, waitTimeoutMs)),
+      claim(driver, worker, reconnection, worker.begin(BEGUN, sent, leaseMs, waitTimeoutMs)),
     );
     if (isFinished(row)) {
       if (options.durableReplays) await driver.transaction((_, query) => query(AWAIT_DURABILITY, []));
@@ -138,24 +138,24 @@ export async function attempt<R, T, Tx = ClientBase>(
       providerKey: row.provider_key as string,
       request: JSON.parse(row.request as string) as R,
       number: Number(row.attempt),
-      mayHaveActed: owner.mayHaveActed,
+      mayHaveActed: worker.mayHaveActed,
       leaseLost: false,
     };
     const lease = new Lease(leaseMs, async () => {
-      const renewed = await commit(owner.renewal(leaseMs));
+      const renewed = await commit(worker.renewal(leaseMs));
       current.leaseLost ||= renewed.state !== 'acquired';
       return renewed;
     });
     lease.start(/* keepsProcessAlive */ true);
     const call = async () => fn(current);
-    return await perform(database, owner, reconnection, () => call().finally(() => lease.stop()), options);
+    return await perform(database, worker, reconnection, () => call().finally(() => lease.stop()), options);
   } finally {
-    untrack(owner);
+    untrack(worker);
   }
 }
 
 /** Commits the call of `begin_attempt`, and reads the key's history. After an error, the key is released. */
-async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, reconnection: Reconnection, begin: Call): Promise<Row> {
+async function claim<Tx>(driver: Driver<Tx>, worker: Worker, reconnection: Reconnection, begin: Call): Promise<Row> {
   let isAcquired = false;
   try {
     const row = await driver.transaction(async (_, query) => {
@@ -163,32 +163,32 @@ async function claim<Tx>(driver: Driver<Tx>, owner: Ownership, reconnection: Rec
       isAcquired = begun.state === 'acquired';
       return begun;
     });
-    if (isAcquired) await owner.readHistory(Number(row.attempt));
+    if (isAcquired) await worker.readHistory(Number(row.attempt));
     return row;
   } catch (error) {
     // COMMIT may have succeeded. The error cannot tell, because an ORM's errors for a lost connection have no SQLSTATE.
-    if (isAcquired) await release(owner, reconnection, () => owner.cancel('the callback did not start'));
+    if (isAcquired) await release(worker, reconnection, () => worker.cancel('the callback did not start'));
     throw error;
   }
 }
 
 /** Repeats a release that fails, because the attempt would otherwise become unknown although it had no effect. */
-async function release(owner: Ownership, reconnection: Reconnection, send: () => Promise<void>): Promise<void> {
+async function release(worker: Worker, reconnection: Reconnection, send: () => Promise<void>): Promise<void> {
   const mayRetry = (error: unknown) => !(error instanceof StaleAttemptError || error instanceof WrongStateError);
-  await reconnection.run('released', send, mayRetry).catch(() => owner.warn(NOT_RECORDED));
+  await reconnection.run('released', send, mayRetry).catch(() => worker.warn(NOT_RECORDED));
 }
 
 /** Ends a run that may have acted. If that fails, the lease expires, which is safe. */
-async function fail(owner: Ownership, reconnection: Reconnection, note: string, reason: string): Promise<void> {
-  const failing = owner.fail(note, reason).then(() => true, ignore);
+async function fail(worker: Worker, reconnection: Reconnection, note: string, reason: string): Promise<void> {
+  const failing = worker.fail(note, reason).then(() => true, ignore);
   const isRecorded = await (reconnection.hasExpired ? within(LAST_TRY_MS, failing) : failing);
-  if (!isRecorded) owner.warn(NOT_RECORDED);
+  if (!isRecorded) worker.warn(NOT_RECORDED);
 }
 
 /** Calls the provider, and ends the attempt with its result or its failure. */
 async function perform<T, Tx>(
   database: Database<Tx>,
-  owner: Ownership,
+  worker: Worker,
   reconnection: Reconnection,
   call: () => Promise<T | Result<T>>,
   options: AttemptOptions<T, Tx>,
@@ -196,13 +196,13 @@ async function perform<T, Tx>(
   let result: Result<T> | undefined;
   try {
     result = toResult<T>(checkResult('provider', await call()));
-    return await complete(database, owner, reconnection, result, options);
+    return await complete(database, worker, reconnection, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.
     const note = error instanceof Error ? error.name : 'Error';
     const reason = result ? 'the result was not stored' : 'the callback failed';
-    if (error instanceof NotPerformedError && !result) await release(owner, reconnection, () => owner.release(note));
-    else await fail(owner, reconnection, note, reason);
+    if (error instanceof NotPerformedError && !result) await release(worker, reconnection, () => worker.release(note));
+    else await fail(worker, reconnection, note, reason);
     // After a provider call, a 4xx response would tell the client that nothing has happened.
     const status = classify(error)?.httpStatus ?? 500;
     const happened = result ? 'was called' : 'may have been called';
@@ -220,15 +220,15 @@ const notStored = (what: string, cause: unknown) => new ResponseNotStoredError(`
 /** Runs `record` and stores the result in one transaction, on a new connection if the first one is lost. */
 async function complete<T, Tx>(
   database: Database<Tx>,
-  owner: Ownership,
+  worker: Worker,
   reconnection: Reconnection,
   result: Result<T>,
   { record, leaseMs = LEASE_MS }: AttemptOptions<T, Tx>,
 ): Promise<Outcome<T>> {
-  const renewal = owner.renewal(leaseMs);
+  const renewal = worker.renewal(leaseMs);
   const finish = () => {
     try {
-      return owner.key.finish(result, OUTCOME, owner.token);
+      return worker.key.finish(result, OUTCOME, worker.token);
     } catch (cause) {
       throw notStored('was called, but its response is not a JSON value; return only the members to store', cause);
     }
@@ -238,7 +238,7 @@ async function complete<T, Tx>(
   let isRecordLate = false;
   let recordError: unknown;
   async function store(): Promise<Outcome<T>> {
-    if (await owner.failIfTransient(result.httpStatus)) {
+    if (await worker.failIfTransient(result.httpStatus)) {
       throw new TransientStatusError(`a response with status ${result.httpStatus} is not final`);
     }
     return toDriver(database).transaction(async (tx, query) => {
@@ -265,7 +265,7 @@ async function complete<T, Tx>(
     // A second run of `record` can store a change to a loaded object twice, so the wait must not cause one.
     const mayWait = () => !hasRecordStarted;
     const outcome = await reconnection.run(result.refused ? 'refused' : 'completed', store, isLost, mayWait);
-    if (isRecordLate) owner.warnOfLateRecord();
+    if (isRecordLate) worker.warnOfLateRecord();
     return outcome;
   } catch (error) {
     const isTemporary = isOutage(error) || isReadOnly(error) || isConflict(error);

@@ -71,9 +71,9 @@ export function readValue<T>(name: string, value: T, rule: Rule, Rejection: Erro
   return used as T;
 }
 
-/** Returns the options that are set, in their declared types. `owner` names the function or adapter in messages. */
+/** Returns the options that are set, in their declared types. `caller` names the function or adapter in messages. */
 export function readOptions<Options extends object>(
-  owner: string,
+  caller: string,
   options: Options | undefined,
   rules: Rules<Options>,
   Rejection: ErrorType = ConfigurationError,
@@ -83,7 +83,7 @@ export function readOptions<Options extends object>(
     const isSchema = 'schema' in rules && typeof options === 'string' && options !== DEFAULT_SCHEMA;
     const rule = when(isSchema ? "an object, such as { schema: 'keys' }" : 'an object', () => false);
     const isHarmful = isSchema || typeof options === 'function';
-    options = readValue(`the options of ${owner}`, options, isHarmful ? rule : lenient(rule), Rejection);
+    options = readValue(`the options of ${caller}`, options, isHarmful ? rule : lenient(rule), Rejection);
   }
   const given = (options ?? {}) as Record<string, unknown>;
   const result: Record<string, unknown> = {};
@@ -95,7 +95,7 @@ export function readOptions<Options extends object>(
     if (Object.hasOwn(rules, name)) continue;
     const meant = Object.keys(rules).find((known) => isMisspelling(name, known)) as keyof Options & string;
     const advice = meant ? `write ${meant}` : `its options are ${Object.keys(rules).join(', ')}`;
-    const problem = `${name} is not an option of ${owner}; ${advice}`;
+    const problem = `${name} is not an option of ${caller}; ${advice}`;
     if (meant && losesProtection(name, given[name], meant, rules[meant], result[meant])) {
       throw new Rejection(withEntry(problem, 'an-option-is-rejected'));
     }

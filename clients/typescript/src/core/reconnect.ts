@@ -4,7 +4,7 @@ import type { Query } from '../database/connection.js';
 import { type Database, isInOpenTransaction, toDriver } from '../database/driver.js';
 import { isBrokenClient, isConflict, isOutage, isPoolTimeout, isReadOnly } from '../database/outage.js';
 import { within } from '../support/timers.js';
-import type { KnownOutcome, Ownership } from './ownership.js';
+import type { KnownOutcome, Worker } from './worker.js';
 
 /** These retries follow a closed connection or a conflict, without a warning. Only they may run `record` again. */
 const FIRST_PAUSES_MS = [0, 200];
@@ -56,7 +56,7 @@ export class Reconnection {
 
   constructor(
     private readonly database: Database<unknown>,
-    private readonly owner: Ownership,
+    private readonly worker: Worker,
     private readonly leaseMs: number,
   ) {}
 
@@ -79,12 +79,12 @@ export class Reconnection {
       this.end = Math.min(this.end, performance.now() + Math.min(this.leaseMs, MAX_WAIT_MS));
       return isConflict(error) ? mayWait() : mayRetry(error);
     };
-    const slow = setTimeout(() => mayWait() && this.owner.warnOfWait(outcome), SILENT_MS);
+    const slow = setTimeout(() => mayWait() && this.worker.warnOfWait(outcome), SILENT_MS);
     try {
       return await retry(ending, onFailure, FIRST_PAUSES_MS).finally(() => clearTimeout(slow));
     } catch (error) {
       if (!(await mustWait(error))) throw error;
-      this.owner.warnOfWait(outcome);
+      this.worker.warnOfWait(outcome);
       // Connecting can hang. A probe can be abandoned then, but `ending` would still run `record` later.
       const probeAndEnd = async () => {
         if (await this.probeInTime()) return ending();

@@ -17,19 +17,19 @@ export const isPool = (database: unknown): database is Pool => hasMember(databas
 /** Reads a boolean that was cast to text, or that the application's type parsers may have left as text. */
 export const isTrue = (value: unknown): boolean => value === true || value === 't' || value === 'true';
 
-const guarded = new WeakSet<object>();
+const hasListener = new WeakSet<object>();
 const lost = new WeakSet<object>();
 
-/** Adds error listeners. Without them, a lost connection terminates the process. */
-export function guard(pool: Pool): void {
-  if (pool.listeners('acquire').includes(guardClient)) return;
-  pool.on('error', ignore).on('acquire', guardClient);
+/** Keeps a lost connection from terminating the process. */
+export function addErrorListeners(pool: Pool): void {
+  if (pool.listeners('acquire').includes(addClientListener)) return;
+  pool.on('error', ignore).on('acquire', addClientListener);
 }
 
-/** Adds an error listener once, which records that the client's connection is lost. */
-function guardClient(client: PoolClient): void {
-  if (guarded.has(client)) return;
-  guarded.add(client);
+/** Adds an error listener once, which notes that the client's connection is lost. */
+function addClientListener(client: PoolClient): void {
+  if (hasListener.has(client)) return;
+  hasListener.add(client);
   client.on('error', (error) => {
     lost.add(client);
     markConnectionError(error);

@@ -5,8 +5,8 @@ import type { Step, StepResult } from './batch.js';
 import { column, type Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
 import {
+  addErrorListeners,
   connect,
-  guard,
   hasMember,
   isInTransaction,
   isPool,
@@ -46,14 +46,14 @@ export const isNodePostgres = (database: unknown): database is Pool | ClientBase
 export function toDriver<Tx>(database: Database<Tx>): Driver<Tx> {
   // A subclass of Prisma's client can be a Driver. The member for a model named Transaction is not a function.
   if (isPrisma<Tx>(database) && typeof (database as Partial<Driver<Tx>>).transaction !== 'function') {
-    return checked<Tx>({ transaction: (work) => prismaTransaction(database, work) });
+    return validated<Tx>({ transaction: (work) => prismaTransaction(database, work) });
   }
   if (isNodePostgres(database)) {
     const driver: Driver<ClientBase> = { transaction: (work) => transact(database, (tx, query) => work(tx, query)) };
     return driver as Driver<Tx>;
   }
   // An object with `dialect` is an ORM's, such as a Drizzle database without fromDrizzle().
-  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return checked(database as Driver<Tx>);
+  if (hasMember(database, 'transaction') && !hasMember(database, 'dialect')) return validated(database as Driver<Tx>);
   throw new TypeError(
     'database must be a node-postgres pool or client, a Prisma client, fromDrizzle(db), or a Driver for another ORM',
   );
@@ -69,7 +69,7 @@ const QUERY_TIMEOUT =
  * and other ORMs also have a method named `transaction`. Also warns of `query_timeout`, because only the ORM can close
  * the connection.
  */
-const checked = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
+const validated = <Tx>(driver: Driver<Tx>): Driver<Tx> => ({
   async transaction(work) {
     let hasRun = false;
     try {
@@ -127,7 +127,7 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
       return isOpen ? inSavepoint(transaction, work) : inTransaction(transaction, work, first);
     });
   }
-  guard(database);
+  addErrorListeners(database);
   const client = await connect(database);
   const transaction = callbackTransaction(client, database);
   try {
@@ -142,7 +142,8 @@ async function transact<T>(database: Pool | ClientBase, work: Work<T>, first?: C
  * the connection is free when `transaction.queue` has resolved.
  */
 async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, first?: Call): Promise<T> {
-  let [isCommitted, isReplay] = [false, first !== undefined];
+  let isCommitted = false;
+  let isReplay = first !== undefined;
   /** Sends the statements together with COMMIT, and throws unless that has committed. */
   async function commitAfter(steps: Step[]): Promise<StepResult[]> {
     const results = await transaction.sendAll([...steps, { text: 'COMMIT' }]);
@@ -152,7 +153,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
     return results;
   }
   /** Wraps `query` so that its use shows that this call is not a replay. */
-  function noted(query: Query): Query {
+  function tracked(query: Query): Query {
     return (...statement) => {
       isReplay = false;
       return query(...statement);
@@ -160,7 +161,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
   }
   try {
     const row = await begin(transaction, first);
-    const result = await supervise(transaction, (tx, query, last) => work(tx, noted(query), last, row), commitAfter);
+    const result = await supervise(transaction, (tx, query, last) => work(tx, tracked(query), last, row), commitAfter);
     // A replay has written nothing, so on a pool its COMMIT runs in the background. That excludes a client that sends
     // no batches: it may be part of an enclosing transaction, whose next query would overlap the COMMIT.
     if (!isCommitted && isReplay && transaction.sendsBatches && isPool(transaction.pool)) {
@@ -171,7 +172,7 @@ async function inTransaction<T>(transaction: SharedTransaction, work: Work<T>, f
     transaction.close(true);
     return result;
   } catch (error) {
-    // The pool would keep a connection to a former primary. `once` and `consume` may use a standby, for replays.
+    // Closes a connection to a former primary. `once` and `consume` are exempt, because they can replay on a standby.
     transaction.mustClose ||= !first && isReadOnly(error);
     await rollBack(transaction, 'ROLLBACK');
     throw error;

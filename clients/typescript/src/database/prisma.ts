@@ -42,7 +42,7 @@ export async function prismaTransaction<Tx, T>(
   async function workOrAbort(tx: Tx): Promise<T> {
     try {
       const result = work(tx, prismaQuery(tx as Raw));
-      return await (isClient ? inTime(result) : result);
+      return await (isClient ? withTimeLimit(result) : result);
     } catch (error) {
       await abort(tx as Raw, isClient ? ABORT_ALL_LEVELS : ABORT);
       throw error;
@@ -58,8 +58,8 @@ const TIME_LIMIT_MS = 60_000;
  * Rejects if `work` exceeds the time limit, which replaces Prisma's timeout. Callbacks that wait for another connection
  * would otherwise hold the pool indefinitely.
  */
-async function inTime<T>(work: Promise<T>): Promise<T> {
-  const boxed = work.then((value) => ({ value }));
+async function withTimeLimit<T>(work: Promise<T>): Promise<T> {
+  const boxed = work.then((value) => ({ value })); // Distinguishes an undefined result from a timeout.
   const result = await within(TIME_LIMIT_MS, boxed);
   if (result) return result.value;
   throw setupError(
@@ -78,8 +78,8 @@ const ABORT_ALL_LEVELS = `ROLLBACK AND CHAIN; ${ABORT}`;
  * Meanwhile, a running operation queues its next statement, which then fails instead of following the ROLLBACK.
  */
 async function abort(tx: Raw, statement: string): Promise<void> {
-  // The number of rounds is limited, because an extension that swallows errors makes every round look skipped.
-  for (let round = 0; round < 5; round++) {
+  // The tries are limited, because an extension that swallows errors makes each look skipped.
+  for (let tries = 0; tries < 5; tries++) {
     if (!isSkipped(await tx.$queryRawUnsafe(statement).then(undefined, () => []))) return;
   }
 }

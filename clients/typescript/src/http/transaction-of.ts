@@ -47,7 +47,7 @@ export class Binding {
     else if (this.state === 'committed') void this.call(callback);
   }
 
-  /** Records the end of the transaction, and runs the callbacks if it has committed. Never rejects. */
+  /** Notes the end of the transaction, and runs the callbacks if it has committed. Never rejects. */
   async end(committed: boolean): Promise<void> {
     this.state = committed ? 'committed' : 'rolled back';
     if (committed) for (const callback of this.callbacks ?? []) await this.call(callback);

@@ -26,10 +26,10 @@ import { Run, type RunSettings } from './run.js';
 import { UseChecks } from './unused-transaction.js';
 
 /** How long a response that does not commit waits for a handler that is still running. */
-const BRIEF_MS = 100;
+const ROLLBACK_WAIT_MS = 100;
 
 const ABORTED = withRemedy('the handler reported success in an aborted transaction');
-const RETRACTED = withRemedy('the handler reported success and then rolled back');
+const ROLLED_BACK_LATER = withRemedy('the handler reported success and then rolled back');
 const CANCELLED = 'an outer interceptor reported success while the handler was still running';
 const FALSE_SUCCESS =
   "an error rolled back the handler's writes, but the application responded to it with a status below 400; " +
@@ -89,7 +89,7 @@ export class Handling<Request extends object> {
       // An ORM or the handler may have replaced the error that explains the rejection.
       const error = this.rejection() ?? thrown;
       if (await this.rollBack(run.raised && !classify(error)))
-        exchange.reviewErrorStatus = this.review.bind(this, error, true);
+        exchange.reviewErrorStatus = this.reviewStatus.bind(this, error, true);
       throw error;
     }
     if (!commit) {
@@ -101,7 +101,7 @@ export class Handling<Request extends object> {
     try {
       committed = this.isCommitted = await transaction.end(true);
     } catch (error) {
-      exchange.reviewErrorStatus = this.review.bind(this, error, false);
+      exchange.reviewErrorStatus = this.reviewStatus.bind(this, error, false);
       throw error;
     } finally {
       await this.binding?.end(committed);
@@ -111,22 +111,20 @@ export class Handling<Request extends object> {
     return response;
   }
 
-  /**
-   * Rolls back once the handler has had its time to finish. Returns whether writes were discarded. With `isExact`, that
-   * includes the writes of functions.
-   */
-  private async rollBack(isExact: boolean): Promise<boolean> {
+  /** Rolls back after the grace period. Returns whether writes were lost, with `asksServer` also a function's. */
+  private async rollBack(asksServer: boolean): Promise<boolean> {
     const { transaction } = this;
     const grace = Promise.resolve(this.run.grace).then(() => true);
     const ended = grace.then(async () => {
       transaction.isOpen = false;
-      const wrote = isExact ? await transaction.hasWritten().catch(() => true) : transaction.blocks.wrote;
+      const wrote = asksServer ? await transaction.hasWritten().catch(() => true) : transaction.blocks.wrote;
       await transaction.end(false);
       await this.binding?.end(false);
       return wrote;
     });
     // The response may be that of a timeout, so it does not wait for a slow query.
-    return !transaction.isBusy || (await within(BRIEF_MS, grace)) ? ended : transaction.blocks.wrote;
+    const endsSoon = !transaction.isBusy || (await within(ROLLBACK_WAIT_MS, grace));
+    return endsSoon ? ended : transaction.blocks.wrote;
   }
 
   /**
@@ -145,7 +143,7 @@ export class Handling<Request extends object> {
     if (rule === 'rollback' || run.grace || (await this.isFailure(response))) return false;
     if (!isError(status)) {
       if (transaction.failure) throw transaction.failure;
-      if (run.retracted) throw new ResponseNotStoredError(RETRACTED);
+      if (run.rolledBackLater) throw new ResponseNotStoredError(ROLLED_BACK_LATER);
       if (run.raised && !(await transaction.hasWritten())) return false;
       if (key) this.checks.afterSuccess();
     } else {
@@ -170,12 +168,12 @@ export class Handling<Request extends object> {
     const finish = key.finish(result, STATE);
     const steps: Step[] = [finish];
     if (result.httpStatus !== response.status && isError(response.status)) {
-      // Only the server knows the contract's transient statuses, and the stored status is not the real one.
+      // The real status is not stored, so a trial call checks whether it is transient.
       const trial = key.finish(new Result(null, { httpStatus: response.status }), STATE);
       steps.unshift({ text: 'SAVEPOINT pg_idempotency_trial' }, trial, { text: 'ROLLBACK TO pg_idempotency_trial' });
     }
     try {
-      await this.transaction.commitAfter(this.transaction.blocks.settings.inOwnRole(steps));
+      await this.transaction.commitAfter(this.transaction.blocks.settings.inReservingRole(steps));
       return true;
     } catch (error) {
       const cause = finish.translate(error);
@@ -195,11 +193,11 @@ export class Handling<Request extends object> {
 
   /**
    * Checks the status that the framework has chosen for an error after a rollback, and returns a 500 response to
-   * replace a success. `isHandlers` is false if the error is that of COMMIT.
+   * replace a success. `isHandlerError` is false for an error of COMMIT.
    */
-  private review(cause: unknown, isHandlers: boolean, status: number): HttpResponse | undefined {
+  private reviewStatus(cause: unknown, isHandlerError: boolean, status: number): HttpResponse | undefined {
     if (!isError(status)) return problem(new ConfigurationError(withRemedy(FALSE_SUCCESS), { cause }), this.log);
-    if (isHandlers && this.run.raised) this.warnOfDiscardedWrites(status);
+    if (isHandlerError && this.run.raised) this.warnOfDiscardedWrites(status);
   }
 
   private warnOfDiscardedWrites(status: number): void {

@@ -17,7 +17,7 @@ const ROLLBACK_MS = 5000;
 
 // Finds the writes that command tags do not show, such as those of a function. A rollback to a savepoint releases the
 // table locks taken after it. A savepoint has a transaction ID only if a row was changed or locked, on this server.
-const LOCKS = `
+const FIND_WRITES = `
   SELECT count(*) FILTER (WHERE l.locktype = 'transactionid') > 1
          OR to_regclass('pg_catalog.pg_dist_node') IS NOT NULL AS changed,
          bool_or(l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock') AND c.relkind IN ('r', 'p', 'f')
@@ -75,9 +75,8 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
       await commit;
     } catch (error) {
       // After a timeout or a lost connection, which a pooler reports with a SQLSTATE, the COMMIT may have run.
-      if (confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error)) {
-        throw this.prepared && isLostStatement(error) ? lostStatementError(error) : error;
-      }
+      const isRejected = confirmed.length < steps.length && sqlstate(error) && !isConnectionError(error);
+      if (isRejected) throw this.prepared && isLostStatement(error) ? lostStatementError(error) : error;
     }
     this.commit = commit;
   }
@@ -91,15 +90,15 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
    * them, and then stops accepting queries. Calls `onWait` whenever only the handler can make progress.
    */
   drain(onWait: () => void): Promise<void> {
-    const isHeld = () => this.isOpen && !this.failure && !this.pending && this.isBusy;
+    const waitsForHandler = () => this.isOpen && !this.failure && !this.pending && this.isBusy;
     return new Promise((resolve) => {
       const check = () => {
-        if (isHeld()) return inNextTurn(() => isHeld() && onWait());
+        if (waitsForHandler()) return inNextTurn(() => waitsForHandler() && onWait());
         if (this.pending && !this.failure) return;
         this.isOpen = false;
         resolve();
       };
-      // The code that awaited a query may send the next one in the same turn.
+      // Checks in the next turn, because the code that awaited a query may first send another.
       this.onChange = inNextTurn.bind(undefined, check);
       check();
     });
@@ -115,7 +114,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   }
 
   /** Rolls back the blocks that a failed handler has left open, and stops waiting for its clients. */
-  async abandonClients(): Promise<void> {
+  async releaseClients(): Promise<void> {
     await this.awaitQueries();
     for (const sender of [...this.held].reverse()) this.release(sender, true);
     for (const sender of this.blocks.open.keys()) this.enqueue(() => this.blocks.end(sender, false)).catch(ignore);
@@ -125,10 +124,10 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   /** Whether any write of the handler would be committed. Call it when the handler has finished its queries. */
   async hasWritten(): Promise<boolean> {
     const { blocks } = this;
-    const isInDoubt = this.keepsWrites ? blocks.count > 0 : blocks.mayHaveWritten;
-    if (blocks.wrote || !isInDoubt || this.failure || this.pending || blocks.open.size) return blocks.wrote;
+    const mayHaveWritten = this.keepsWrites ? blocks.count > 0 : blocks.mayHaveWritten;
+    if (blocks.wrote || !mayHaveWritten || this.failure || this.pending || blocks.open.size) return blocks.wrote;
     try {
-      const [row] = (await this.send(LOCKS)).rows as Row[];
+      const [row] = (await this.send(FIND_WRITES)).rows as Row[];
       // `changed` is meaningful only with the savepoint that `begin` creates for `keepsWrites`.
       return isTrue(column(row, 'locked')) && (isTrue(column(row, 'changed')) || !this.keepsWrites);
     } catch (error) {
@@ -137,7 +136,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
     }
   }
 
-  /** Says what the handler has not finished, for the message of a timeout. */
+  /** Describes what the handler has not finished, for the message of a timeout. */
   unfinished(): string | undefined {
     if (this.cursorSender) return 'a cursor was still open, which blocks all other queries of the request';
     if (this.blocks.open.size) return "the handler's transaction was still open";

@@ -2,8 +2,8 @@
 import { AsyncResource } from 'node:async_hooks';
 import { orFormer } from '../core/former-request.js';
 import type { Step } from '../database/batch.js';
-import { connect, guard } from '../database/connection.js';
-import { prepareWatching } from '../database/shared-transaction/other-connections.js';
+import { addErrorListeners, connect } from '../database/connection.js';
+import { instrumentPool } from '../database/shared-transaction/other-connections.js';
 import { takesSessionLock } from '../database/sql-text/access.js';
 import { type Statement, textOf } from '../database/sql-text/commands.js';
 import { AWAIT_DURABILITY, type Call, type Key, OUTCOME } from '../database/statements.js';
@@ -45,8 +45,8 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
 
   constructor(options: RouteOptions<Request>) {
     super(options);
-    guard(this.pool);
-    if (options.unusedTransaction !== 'ignore') prepareWatching(this.pool);
+    addErrorListeners(this.pool);
+    if (options.unusedTransaction !== 'ignore') instrumentPool(this.pool);
     const usesContext = this.pool !== options.pool;
     if (usesContext && options.scopeSetting && !warnedPools.has(this.pool)) {
       warnedPools.add(this.pool);
@@ -127,7 +127,7 @@ export class TransactionRoute<Request extends object> extends Route<Request> {
       await transaction.end(false);
       throw reserve && !row ? reserve.translate(error) : error;
     }
-    if (key) transaction.blocks.settings.ownRole = row.role as string;
+    if (key) transaction.blocks.settings.reservingRole = row.role as string;
     if (!key || row.state === 'acquired') {
       transaction.onQuery = this.warnOfLock.bind(this, exchange);
       const handling = new Handling(this, exchange, transaction, key);

@@ -32,8 +32,8 @@ export class Run {
   /** The handler's response, or with `raised`, the framework's response to its error. */
   readonly response: Promise<HttpResponse>;
   raised = false;
-  /** Whether the handler rolled back a transaction after it had responded. */
-  retracted = false;
+  /** Whether the handler rolled back a transaction after responding. */
+  rolledBackLater = false;
   /** Whether outer middleware stopped waiting for the handler, so that the response is not the handler's. */
   cancelled = false;
   /** Set by the adapter once a response body is being written. */
@@ -61,7 +61,7 @@ export class Run {
       this.reject = reject;
     });
     this.timer = setTimeout(
-      () => this.giveUp(`the request did not end within responseTimeoutMs (${settings.responseTimeoutMs})`),
+      () => this.abortUnfinished(`the request did not end within responseTimeoutMs (${settings.responseTimeoutMs})`),
       settings.responseTimeoutMs,
     );
     transaction.onFailure = this.onFailure.bind(this);
@@ -73,7 +73,7 @@ export class Run {
   }
 
   /** Whether the transaction stays open until the application's code makes progress. */
-  get isAwaited(): boolean {
+  get holdsTransaction(): boolean {
     return !this.hasEnded && !this.grace && (!this.responded || this.transaction.isBusy);
   }
 
@@ -95,7 +95,7 @@ export class Run {
     const { transaction } = this;
     const { rollbacks } = transaction.blocks;
     const finish = () => {
-      this.retracted = transaction.blocks.rollbacks > rollbacks;
+      this.rolledBackLater = transaction.blocks.rollbacks > rollbacks;
       if (this.markEnded()) this.resolve(response);
     };
     const drain = () => {
@@ -125,7 +125,7 @@ export class Run {
       return this.abort(error);
     }
     this.transaction
-      .abandonClients()
+      .releaseClients()
       .then(() => {
         if (this.hasEnded || this.responded) return void this.abort(error);
         const mapped = problem(error, this.log);
@@ -147,7 +147,7 @@ export class Run {
    */
   returned(wasAsync: boolean): void {
     const { transaction, settings } = this;
-    // A function that returns no promise may be waiting for a slow callback, which earlier releases let finish.
+    // Without a mode, a function that returns no promise gets no timer, since it may be waiting for a slow callback.
     if (this.hasEnded || this.idleTimer || !(wasAsync || settings.isStrict)) return;
     if (!transaction.isOpen) return; // It has responded and finished its queries.
     let { activity } = transaction;
@@ -156,7 +156,7 @@ export class Run {
       ticks = transaction.isRunningQuery || activity !== transaction.activity ? 0 : ticks + 1;
       ({ activity } = transaction);
       if (ticks >= IDLE_TICKS_WITHOUT_CLIENT && this.hasClientLeft()) {
-        this.giveUp('the client disconnected, and the handler stopped before its response was complete');
+        this.abortUnfinished('the client disconnected, and the handler stopped before its response was complete');
       } else if (this.isStreaming) {
         ticks = Math.min(ticks, IDLE_TICKS_WITHOUT_CLIENT);
       } else if (ticks >= IDLE_TICKS && wasAsync && settings.isStrict) {
@@ -186,7 +186,7 @@ export class Run {
   }
 
   /** Aborts the request, with a message that adds what it was probably waiting for. */
-  private giveUp(reason: string): void {
+  private abortUnfinished(reason: string): void {
     const unfinished = this.transaction.unfinished();
     let message = withEntry(reason, NOT_STORED);
     if (unfinished) message = withRemedy(`${reason}: ${unfinished}`, NOT_STORED);
@@ -200,6 +200,7 @@ export class Run {
     if (this.hasEnded) return false;
     clearTimeout(this.timer);
     clearInterval(this.idleTimer);
-    return (this.hasEnded = true);
+    this.hasEnded = true;
+    return true;
   }
 }

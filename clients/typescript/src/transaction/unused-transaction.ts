@@ -34,12 +34,12 @@ export class UseChecks {
     if (options.unusedTransaction === 'ignore') return;
     run.watcher = {
       pool: run.transaction.pool,
-      onWrite: hasKey ? (isOlder) => this.onBypass(isOlder) : undefined,
-      onUse: (mustWait) => run.isAwaited && this.onPoolUse(mustWait),
+      onWrite: hasKey ? (predatesHandler) => this.onBypass(predatesHandler) : undefined,
+      onUse: (mustWait) => run.holdsTransaction && this.onPoolUse(mustWait),
     };
   }
 
-  /** Records the use of a second connection. A request that must wait may never end, so it is reported at once. */
+  /** Notes the use of a second connection. A request that must wait may never end, so it is reported at once. */
   readonly onPoolUse = (mustWait: boolean): void => {
     this.hasUsedPool = true;
     if (mustWait) unwatched(() => this.warnOnce(SECOND_CONNECTION));
@@ -58,15 +58,12 @@ export class UseChecks {
     if (this.hasUsedPool && !this.hasBypassed) this.warnOnce(SECOND_CONNECTION);
   }
 
-  /**
-   * Handles a write on another connection: returns the error that rejects it, or warns on a route without a mode.
-   * `isOlder` says that the client was taken before the handler started.
-   */
-  private onBypass(isOlder: boolean): Error | undefined {
+  /** Implements `Watcher.onWrite`: returns the error that rejects the write, or warns on a route without a mode. */
+  private onBypass(predatesHandler: boolean): Error | undefined {
     const { run, options } = this;
     if (!run.isUndecided) return undefined; // An error handler may use the pool.
     this.hasBypassed = true;
-    if (isOlder || run.settings.isStrict || options.unusedTransaction === 'error') {
+    if (predatesHandler || run.settings.isStrict || options.unusedTransaction === 'error') {
       return run.transaction.fail(unsupported(BYPASSED, BYPASS));
     }
     this.warnOnce(withEntry(BYPASSED, BYPASS));

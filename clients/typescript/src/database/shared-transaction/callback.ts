@@ -8,8 +8,8 @@ import { isPool, type Query } from '../connection.js';
 import { takesSessionLock } from '../sql-text/access.js';
 import { type Statement, textOf } from '../sql-text/commands.js';
 import { sharedClient } from './client.js';
-import { tolerate } from './late-queries.js';
-import { currentWatcher, prepareWatching, unwatched, watched } from './other-connections.js';
+import { logIfUnhandled } from './late-queries.js';
+import { currentWatcher, instrumentPool, unwatched, watched } from './other-connections.js';
 import { isInRequest, originalPool } from './pool.js';
 import { leftOpen, wroteOnPool } from './rejection-errors.js';
 import { SharedTransaction } from './transaction.js';
@@ -20,13 +20,10 @@ const SESSION_LOCK =
   '(docs/troubleshooting.md#a-lock-ends-before-the-commit)';
 const warnOfLock = (query: Statement) => takesSessionLock(textOf(query)) && unwatched(() => warnOnce(SESSION_LOCK));
 
-// A test's fake timers may replace the method later.
+// Bound now, because a test's fake timers may replace the method.
 const nextTick = process.nextTick.bind(process);
 
-/**
- * Creates the shared transaction for a callback. `pool` is the one to which the client will return. It runs the queries
- * that follow the COMMIT.
- */
+/** Creates the shared transaction for a callback. `pool` is the client's, and runs the queries that follow COMMIT. */
 export const callbackTransaction = (client: ClientBase, pool?: Pool): SharedTransaction =>
   new SharedTransaction(pool ?? client, client, { savepoint: 'pg_idempotency_callback' });
 
@@ -43,42 +40,42 @@ export async function supervise<T>(
   const { client, blocks } = transaction;
   const tx = sharedClient(transaction, 'callback');
   transaction.onQuery = warnOfLock;
-  let verified = 0; // How many of the callback's statements precede the package's latest one.
+  let verifiedCount = 0; // How many of the callback's statements are known not to have aborted the transaction.
   const query: Query = (text, values) =>
     transaction.enqueue(async () => {
       if (blocks.open.size) throw transaction.fail(leftOpen());
-      verified = blocks.count;
+      verifiedCount = blocks.count;
       return (await transaction.send(text, values)).rows as Row[];
     });
   /** Stops accepting queries, and returns the statements that must precede COMMIT. */
-  async function seal(step?: Step): Promise<Step[]> {
+  async function stopQueries(step?: Step): Promise<Step[]> {
     while (transaction.isRunningQuery) await transaction.queue;
     transaction.isOpen = false;
     if (transaction.failure) throw transaction.failure;
     if (blocks.open.size) throw transaction.fail(leftOpen());
-    // A query that was not awaited may have aborted the transaction, and COMMIT would then roll back silently.
-    const check = step ?? (blocks.count > verified ? { text: 'SELECT 1' } : undefined);
-    return [...(check ? [check] : []), ...blocks.settings.beforeCommit()];
+    // One more statement reveals an aborted transaction, whose COMMIT would roll back silently.
+    if (blocks.count > verifiedCount) step ??= { text: 'SELECT 1' };
+    return [...(step ? [step] : []), ...blocks.settings.beforeCommit()];
   }
   const last: Query = async (text, values) => {
     if (!commitAfter) return query(text, values);
-    // An ORM sends a query that was not awaited only after some promises of its own.
+    // Waits one tick, in which an ORM sends any query that the callback has not awaited.
     await new Promise((resolve) => nextTick(resolve));
-    if (!transaction.isRunningQuery) return (await commitAfter(await seal({ text, values })))[0].rows;
-    // The statement's own round trip gives the code that awaits a running query the time to send its next one.
+    if (!transaction.isRunningQuery) return (await commitAfter(await stopQueries({ text, values })))[0].rows;
+    // COMMIT is sent separately, so that the code that awaits a running query can still send its next one.
     const rows = await query(text, values);
-    await commitAfter(await seal());
+    await commitAfter(await stopQueries());
     return rows;
   };
-  // The application or its ORM may have the client too, and use it instead of `tx`.
+  // The client is guarded too, because the application or its ORM may use it instead of `tx`.
   const restore = replaceQuery(client, tx.query);
   try {
     const result = await work(tx, query, last);
-    if (transaction.isOpen) for (const { text } of await seal()) await transaction.send(text);
+    if (transaction.isOpen) for (const { text } of await stopQueries()) await transaction.send(text);
     return result;
   } finally {
     transaction.isOpen = false;
-    // A query can consist of several statements, and those that followed the ROLLBACK would commit.
+    // Waits for running queries, because any of their statements that followed the ROLLBACK would commit.
     await transaction.queue;
     restore();
   }
@@ -101,13 +98,13 @@ export async function watchPool<T>(database: object, kind: CallbackKind, callbac
   const given = driverPools.get(database) ?? (isPool(database) ? database : undefined);
   if (!given || isInRequest(given)) return await callback(); // A route watches its own pool.
   const pool = originalPool(given);
-  // Watching a frozen or sealed pool can throw, which must not cost an attempt its outcome.
-  if (kind !== 'record' || Object.isExtensible(pool)) prepareWatching(pool);
+  // Skips a frozen pool for the `record` callback, because an error would lose the attempt's outcome.
+  if (kind !== 'record' || Object.isExtensible(pool)) instrumentPool(pool);
   let failure: Error | undefined;
   let isRunning = true;
-  // The application may log warnings through the same pool.
+  // The warning is unwatched, because the application may log it through the same pool.
   const onUse = () => isRunning && unwatched(() => warnOnce(`a ${kind} callback ${SECOND_CONNECTION}`));
-  const onWrite = () => (isRunning ? (failure ??= tolerate(wroteOnPool(), console.error)) : undefined);
+  const onWrite = () => (isRunning ? (failure ??= logIfUnhandled(wroteOnPool(), console.error)) : undefined);
   const watcher = kind === 'record' ? { pool, onUse, outer: currentWatcher() } : { pool, onUse, onWrite };
   try {
     const pending = watched(watcher, callback);

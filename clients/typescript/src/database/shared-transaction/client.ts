@@ -1,7 +1,7 @@
 // Presents a shared transaction as a node-postgres client.
 import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
 import { BATCH } from '../batch.js';
-import { isBoundary, parse, type Statement } from '../sql-text/commands.js';
+import { beginsOrEnds, parse, type Statement } from '../sql-text/commands.js';
 import type { SharedTransaction } from './transaction.js';
 
 export type Callback = (error: unknown, ...results: unknown[]) => void;
@@ -19,7 +19,7 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
   // Once the transaction is closed, a query waits for the COMMIT and then runs on the pool. A held client's query and
   // transaction control need one particular connection, so they still go to the transaction, which rejects them.
   const query = withCallback((statement, values) =>
-    transaction.isOpen || kind === 'held' || parse(statement).some(isBoundary)
+    transaction.isOpen || kind === 'held' || parse(statement).some(beginsOrEnds)
       ? transaction.query(sender, statement, values)
       : whenCommitted(transaction, () => transaction.pool.query(statement, values)),
   );

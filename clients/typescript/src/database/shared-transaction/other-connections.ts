@@ -10,8 +10,8 @@ export interface Watcher {
   readonly pool: Pool;
   /** The watcher of the enclosing code, if it continues to watch a different pool. */
   readonly outer?: Watcher;
-  /** Returns an error to reject the write. `isOlder`: the client was taken before the handler started. */
-  onWrite?(isOlder: boolean): Error | undefined;
+  /** Returns an error to reject the write. With `predatesHandler`, the client was taken before the handler ran. */
+  onWrite?(predatesHandler: boolean): Error | undefined;
   /** Called for each client that is requested and each query. `mustWait`: the pool has no connection to give. */
   onUse?(mustWait: boolean): void;
 }
@@ -39,22 +39,25 @@ const watcherOf = (pool: Pool, watcher?: Watcher): Watcher | undefined =>
   !watcher || watcher.pool === pool ? watcher : watcherOf(pool, watcher.outer);
 
 /** Makes the pool and its clients report to the watcher of the context that uses them. */
-export function prepareWatching(pool: Pool): void {
+export function instrumentPool(pool: Pool): void {
   if (prepared.has(pool)) return;
   prepared.add(pool);
-  pool.on('acquire', (client) => prepareClient(pool, client));
-  // pool.query() uses the callback, which would run in the context of the code that has released a client. A new
-  // connection must not inherit a request's context either.
+  pool.on('acquire', (client) => instrumentClient(pool, client));
+  // The wrapper connects outside the caller's context, which a new connection must not inherit. It restores that for
+  // the callback of pool.query(), which would otherwise run in the context of the code that has released a client.
   const connect = pool.connect as Method;
   // eslint-disable-next-line no-restricted-syntax -- Once per pool.
   pool.connect = function (this: Pool, callback?: Method) {
     const context = current.getStore();
     const watcher = watcherOf(pool, context);
     watcher?.onUse?.(isExhausted(pool));
-    const take = (client?: PoolClient) => (client && takers.set(client, watcher), client);
-    if (!callback) return (unwatched(() => connect.call(this)) as Promise<PoolClient>).then(take);
+    const noteTaker = (client?: PoolClient) => {
+      if (client) takers.set(client, watcher);
+      return client;
+    };
+    if (!callback) return (unwatched(() => connect.call(this)) as Promise<PoolClient>).then(noteTaker);
     const deliver = (error: unknown, client?: PoolClient, release?: unknown) =>
-      watched(context, () => callback(error, take(client), release));
+      watched(context, () => callback(error, noteTaker(client), release));
     return unwatched(() => connect.call(this, deliver));
   } as Pool['connect'];
 }
@@ -62,7 +65,7 @@ export function prepareWatching(pool: Pool): void {
 const isExhausted = (pool: Pool): boolean => pool.totalCount - pool.idleCount + pool.waitingCount >= pool.options?.max;
 
 /** Wraps the client's `query` once, to report each query to the current watcher, which may reject a write. */
-function prepareClient(pool: Pool, client: PoolClient): void {
+function instrumentClient(pool: Pool, client: PoolClient): void {
   if (prepared.has(client)) return;
   prepared.add(client);
   const ownQuery = Object.hasOwn(client, 'query') ? client.query : undefined;
@@ -71,7 +74,8 @@ function prepareClient(pool: Pool, client: PoolClient): void {
     const watcher = watcherOf(pool, current.getStore());
     watcher?.onUse?.(false);
     const text = watcher?.onWrite ? textOf(args[0] as object) : '';
-    const error = MAY_WRITE.test(text) && accessOf(text).writes && watcher?.onWrite?.(takers.get(client) !== watcher);
+    const isWrite = MAY_WRITE.test(text) && accessOf(text).writes;
+    const error = isWrite && watcher?.onWrite?.(takers.get(client) !== watcher);
     if (!error) return ((ownQuery ?? Object.getPrototypeOf(client).query) as Method).apply(this, args);
     const callback = args.at(-1);
     if (typeof (args[0] as { submit?: unknown }).submit === 'function') throw error;

@@ -1,4 +1,4 @@
-// Transactions that share a connection do not wait for each other's locks, and have no serialization failures.
+// Detects conflicts between transactions that share a connection, where no lock or serialization failure stops them.
 import { accessOf } from '../sql-text/access.js';
 
 /** The tables on which one of the handler's transactions relies. Its queries are parsed only if another overlaps it. */
@@ -15,10 +15,10 @@ export class TableUse {
   }
 
   /**
-   * Sets `conflict` if another client's query would have had to wait for this transaction, or with `usesSnapshot`,
+   * Sets `conflict` if another client's query would have had to wait for this transaction, or with `keepsSnapshot`,
    * affects a table that it has read. That is harmless as long as this transaction runs no further query.
    */
-  async compare(text: string, usesSnapshot: () => Promise<boolean>): Promise<void> {
+  async detectConflict(text: string, keepsSnapshot: () => Promise<boolean>): Promise<void> {
     const { locks, writes, tables } = accessOf(text);
     if (!locks && !writes) return;
     for (const own of this.unparsed) {
@@ -29,7 +29,7 @@ export class TableUse {
     this.unparsed.clear();
     if (locks) this.conflict ??= tables.find((table) => this.locked.has(table));
     const shared = tables.find((table) => this.read.has(table));
-    if (shared && !this.conflict && (await usesSnapshot())) this.conflict = shared;
+    if (shared && !this.conflict && (await keepsSnapshot())) this.conflict = shared;
   }
 }
 

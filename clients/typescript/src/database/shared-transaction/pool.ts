@@ -29,15 +29,15 @@ export const isInRequest = (database: object): boolean =>
 /** Returns a pool for one request, whose queries run in its transaction if it has one. */
 export function requestPool(pool: Pool, transaction?: SharedTransaction): Pool {
   // A library that is set up for one request must not close the application's pool or leave listeners on it.
-  const skip = () => view;
+  const ignoreListener = () => view;
   const { query, connect } = poolMethods(pool, () => transaction);
   const view: Pool = override(pool, {
     query,
     connect,
     [TRANSACTION]: transaction,
-    on: skip,
-    once: skip,
-    addListener: skip,
+    on: ignoreListener,
+    once: ignoreListener,
+    addListener: ignoreListener,
     end: async (callback?: () => void) => callback?.(),
   });
   return view;
@@ -46,21 +46,21 @@ export function requestPool(pool: Pool, transaction?: SharedTransaction): Pool {
 /** Returns a pool's `query` and `connect`, which use the transaction that `find` returns, or else the pool itself. */
 export function poolMethods(pool: Pool, find: () => SharedTransaction | undefined) {
   /** Calls `inside` if the transaction is open. Otherwise calls `outside`, after the COMMIT if one is still due. */
-  function route<T>(inside: (transaction: SharedTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
+  function dispatch<T>(inside: (transaction: SharedTransaction) => Promise<T>, outside: () => Promise<T>): Promise<T> {
     const transaction = find();
     if (!transaction || errorHandling.getStore() === transaction) return withoutContext(outside);
     return transaction.isOpen ? inside(transaction) : whenCommitted(transaction, () => withoutContext(outside));
   }
   return {
     query: withCallback((statement, values) =>
-      route(
+      dispatch(
         // The transaction itself serves as the sender of all queries on the pool.
         (transaction) => transaction.query(transaction, statement, values),
         () => pool.query(statement, values),
       ),
     ),
     connect(callback?: Callback) {
-      const connecting = route(
+      const connecting = dispatch(
         async (transaction) => sharedClient(transaction, 'held'),
         () => connect(pool),
       );

@@ -9,7 +9,7 @@ import { setupError } from '../setup-error.js';
 import { override, withCallback } from './client.js';
 import { originalPool } from './pool.js';
 
-const extended = sharedState('prisma-operation', new AsyncLocalStorage<boolean>());
+const mayQuery = sharedState('prisma-operation', new AsyncLocalStorage<boolean>());
 
 /** For an interactive transaction, Prisma sends these statements outside any operation, and does not batch them. */
 const TRANSACTION_CONTROL = /^(BEGIN|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|SET TRANSACTION)\b[^;]*$/;
@@ -24,8 +24,8 @@ interface Operation {
   query: (args: unknown) => PromiseLike<unknown>;
 }
 
-// A Prisma query starts only when it is awaited.
-const run = (isAllowed: boolean, { args, query }: Operation) => extended.run(isAllowed, async () => await query(args));
+// The query is awaited inside the context, because only that starts it.
+const run = (isAllowed: boolean, { args, query }: Operation) => mayQuery.run(isAllowed, async () => await query(args));
 
 const SEPARATE_TURNS = {
   name: 'pg-idempotency',
@@ -87,6 +87,6 @@ const notExtended = () => setupError(NOT_EXTENDED, 'a-write-bypasses-the-transac
 const checkedQuery = (target: Pick<ClientBase, 'query'>) =>
   withCallback(async (statement, values) => {
     const text = typeof statement === 'string' ? statement : statement.text;
-    if (!extended.getStore() && !TRANSACTION_CONTROL.test(text)) throw notExtended();
+    if (!mayQuery.getStore() && !TRANSACTION_CONTROL.test(text)) throw notExtended();
     return target.query(statement, values);
   });

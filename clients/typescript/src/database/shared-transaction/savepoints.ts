@@ -4,7 +4,7 @@ import type { QueryConfig, QueryResult } from 'pg';
 import { column } from '../columns.js';
 import { IN_FAILED_TRANSACTION, sqlstate, unavailableError } from '../server-errors.js';
 import { FUNCTION_LOCK } from '../sql-text/access.js';
-import { type Command, isBoundary, parse, type Statement, textOf } from '../sql-text/commands.js';
+import { beginsOrEnds, type Command, parse, type Statement, textOf } from '../sql-text/commands.js';
 import { TableUse, SessionLocks } from './overlap.js';
 import { endedTransaction, leakedSetting, nestedBegin, overlapped, undoesOthers } from './rejection-errors.js';
 import { Settings } from './settings.js';
@@ -20,7 +20,7 @@ export interface Connection {
 export interface BlockOptions {
   /** The name of the first savepoint, and the prefix of the others. */
   savepoint: string;
-  /** Whether a statement outside a block can fail without aborting the transaction. */
+  /** Whether a statement outside a block gets a savepoint, so that its failure does not abort the transaction. */
   isolate?: boolean;
   /** Whether the handler was written for a pool, where each statement outside a block is its own transaction. */
   autocommits?: boolean;
@@ -37,7 +37,7 @@ interface Block {
   /** Created just before the first statement. */
   savepoint?: Savepoint;
   /** The positions of the savepoints that the handler itself has created. */
-  inner?: Map<string, number>;
+  innerSavepoints?: Map<string, number>;
   tableUse?: TableUse;
   /** The number of the block's latest statement, or 0 if it has none. */
   last: number;
@@ -53,10 +53,9 @@ const SERIALIZATION_FAILURE = '40001';
 const WRITES = new Set(['INSERT', 'UPDATE', 'DELETE', 'MERGE']);
 const OTHER_CHANGES = new Set(['CREATE', 'ALTER', 'DROP', 'GRANT', 'REVOKE', 'REFRESH', 'NOTIFY']);
 /** Statements that can write without a command tag that shows it, including any that appears to call a function. */
-const OPAQUE = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
+const MAY_WRITE_UNTAGGED = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 
-/** Builds the result of an emulated BEGIN, COMMIT or ROLLBACK. */
-const tag = (command: string): QueryResult => ({ command, rowCount: null, oid: 0, rows: [], fields: [] });
+const emulatedResult = (command: string): QueryResult => ({ command, rowCount: null, oid: 0, rows: [], fields: [] });
 
 /**
  * Emulates the handler's transaction blocks with savepoints on one connection. A sender is an object whose identity
@@ -78,7 +77,7 @@ export class Blocks {
   private readonly outerSavepoints = new Map<string, number>();
   private readonly sessionLocks = new SessionLocks();
   /** A savepoint that the next block can reuse, if no statement has run since its position. */
-  private unused?: Savepoint;
+  private reusable?: Savepoint;
   /** Whether the first savepoint exists, and releasing it would release none that the handler still needs. */
   private mayRelease = false;
   private isolation?: string;
@@ -91,7 +90,7 @@ export class Blocks {
 
   /** Returns a statement for the caller to send with its BEGIN, which saves the first block a round trip. */
   firstSavepoint(): string {
-    this.unused = { name: this.options.savepoint, position: 0 };
+    this.reusable = { name: this.options.savepoint, position: 0 };
     this.mayRelease = true;
     return `SAVEPOINT ${this.options.savepoint}`;
   }
@@ -107,8 +106,8 @@ export class Blocks {
       if (first.kind === 'begin') return this.begin(sender, first.modes);
       if (first.kind === 'commit' || first.kind === 'rollback')
         return this.endByHandler(sender, first.kind === 'commit');
-    } else if (first.kind === 'begin' && !commands.slice(1).some(isBoundary)) {
-      // The server only warns of this BEGIN, and applies its modes.
+    } else if (first.kind === 'begin' && !commands.slice(1).some(beginsOrEnds)) {
+      // The text is sent whole, because the server only warns of its BEGIN, and applies the modes.
       await this.begin(sender, '');
       this.open.get(sender)!.mustVerify ||= first.modes !== '';
       return this.execute(sender, this.open.get(sender), commands.slice(1), statement, values);
@@ -116,7 +115,6 @@ export class Blocks {
     const block = this.open.get(sender);
     const isQuery = commands.every(({ kind }) => kind === 'query' || kind === 'set');
     if (block || !this.options.isolate || !isQuery) return this.execute(sender, block, commands, statement, values);
-    // The query gets its own savepoint, so that its failure does not abort the transaction.
     const implicit: Block = { last: 0, isImplicit: true };
     // The block is its own key, so that the sender does not appear to be in a transaction.
     this.open.set(implicit, implicit);
@@ -133,30 +131,29 @@ export class Blocks {
     const block = this.open.get(sender);
     if (block) block.mustVerify = true;
     this.mayHaveWritten = true;
-    await this.register(sender, block, parse(cursor), textOf(cursor));
+    await this.beforeSend(sender, block, parse(cursor), textOf(cursor));
   }
 
-  /**
-   * Ends the client's block. A commit only records its statements as committed; a rollback returns to its savepoint.
-   */
+  /** Ends the client's block. A commit only marks its statements as committed; a rollback returns to its savepoint. */
   async end(sender: object, commit: boolean): Promise<QueryResult> {
     const block = this.open.get(sender);
-    if (!block) return tag(commit ? 'COMMIT' : 'ROLLBACK');
+    if (!block) return emulatedResult(commit ? 'COMMIT' : 'ROLLBACK');
     this.open.delete(sender);
-    // As on the server, COMMIT of a failed block rolls it back.
-    if (commit && !(block.mustVerify && (await this.probeAborted()))) {
+    // As on the server, COMMIT of an aborted block rolls it back.
+    const isAborted = commit && block.mustVerify && (await this.probeAborted());
+    if (commit && !isAborted) {
       this.lastCommitted = Math.max(this.lastCommitted, block.last);
       this.wrote ||= block.firstWrite !== undefined;
-      return tag('COMMIT');
+      return emulatedResult('COMMIT');
     }
     this.rollbacks++;
     if (block.savepoint && this.allowUndoOrFail(block, block.savepoint.position)) {
       await this.connection.send(`ROLLBACK TO ${block.savepoint.name}`);
-      this.unused = { name: block.savepoint.name, position: this.count };
+      this.reusable = { name: block.savepoint.name, position: this.count };
       this.settings.undo(block.savepoint.position);
-      await this.preventRetry();
+      await this.failIfUnserializable();
     }
-    return tag('ROLLBACK');
+    return emulatedResult('ROLLBACK');
   }
 
   /** Accounts for a client that the handler has released. A destroyed client's settings must reach no other. */
@@ -169,27 +166,27 @@ export class Blocks {
   private endByHandler(sender: object, commit: boolean): Promise<QueryResult> {
     // A sender with no block, on a client that it was given inside the key's transaction, means to roll back that whole
     // transaction. The ROLLBACK still reports success, so that it does not hide the error that caused it.
-    const isWhole = !this.open.has(sender) && !this.connection.holds(sender) && !this.options.autocommits;
-    if (isWhole && !commit) this.connection.fail(endedTransaction());
+    const meansKeyTransaction = !this.open.has(sender) && !this.connection.holds(sender) && !this.options.autocommits;
+    if (meansKeyTransaction && !commit) this.connection.fail(endedTransaction());
     return this.end(sender, commit);
   }
 
   /** Opens a block for the client. `modes` is the rest of the BEGIN statement, such as READ ONLY. */
   private async begin(sender: object, modes: string): Promise<QueryResult> {
-    // Parallel transactions on one client cannot be told apart.
+    // A second BEGIN is rejected, because parallel transactions on one client cannot be distinguished.
     if (this.open.has(sender) && !this.connection.holds(sender)) throw this.connection.fail(nestedBegin());
     const block = this.open.get(sender) ?? { last: 0 };
     if (modes) {
-      block.savepoint ??= await this.savepoint();
+      block.savepoint ??= await this.obtainSavepoint();
       // The server rejects an isolation level other than the transaction's.
       await this.connection.send(`SET TRANSACTION ${modes}`);
       block.mustVerify = true;
     }
     this.open.set(sender, block);
-    return tag('BEGIN');
+    return emulatedResult('BEGIN');
   }
 
-  /** Checks and sends a query, and records from its command tags whether it has written or ended the transaction. */
+  /** Checks and sends a query, and notes from its command tags whether it has written or ended the transaction. */
   private async execute(
     sender: object,
     block: Block | undefined,
@@ -200,7 +197,7 @@ export class Blocks {
     const text = textOf(statement);
     let result: QueryResult;
     try {
-      await this.register(sender, block, commands, text);
+      await this.beforeSend(sender, block, commands, text);
       result = await this.connection.send(statement, values);
     } catch (error) {
       if (block) block.mustVerify = true;
@@ -211,28 +208,28 @@ export class Blocks {
       const isChange = WRITES.has(command) ? rowCount : OTHER_CHANGES.has(command);
       if (isChange && block) block.firstWrite ??= this.count;
       else if (isChange) this.wrote = true;
-      else if (!WRITES.has(command)) this.mayHaveWritten ||= OPAQUE.test(text);
-      // The server can read a text differently, for example without standard_conforming_strings.
+      else if (!WRITES.has(command)) this.mayHaveWritten ||= MAY_WRITE_UNTAGGED.test(text);
+      // The tags are checked too, because the server can parse differently, as without standard_conforming_strings.
       const isUnexpected = command === 'ROLLBACK' && !commands.some(({ kind }) => kind === 'rollback to');
       if (command === 'COMMIT' || isUnexpected) this.connection.fail(endedTransaction());
     }
-    if (commands.some(({ kind }) => kind === 'rollback to')) await this.preventRetry();
+    if (commands.some(({ kind }) => kind === 'rollback to')) await this.failIfUnserializable();
     return result;
   }
 
   /**
    * Prepares for sending a query: creates the block's savepoint if it has none, which may send SAVEPOINT, numbers the
-   * statements, and records their tables, settings and savepoints. Fails the transaction and throws if the query would
+   * statements, and notes their tables, settings and savepoints. Fails the transaction and throws if the query would
    * not behave as it does on its own connection.
    */
-  private async register(sender: object, block: Block | undefined, commands: Command[], text: string): Promise<void> {
-    if (commands.some(isBoundary)) throw this.connection.fail(endedTransaction());
-    if (block) block.savepoint ??= await this.savepoint();
+  private async beforeSend(sender: object, block: Block | undefined, commands: Command[], text: string): Promise<void> {
+    if (commands.some(beginsOrEnds)) throw this.connection.fail(endedTransaction());
+    if (block) block.savepoint ??= await this.obtainSavepoint();
     if (this.open.size && commands.some(({ kind }) => kind === 'query')) await this.trackOverlap(block, text);
     const isExplicit = block && !block.isImplicit;
-    // These two identify what a local and a session setting should end with; undefined means that it should last. With
-    // `autocommits`, a query outside a block is its own transaction, so it gets a new object that no other query has.
-    const transaction = isExplicit ? block : this.options.autocommits ? {} : undefined;
+    // A local setting should end with `transaction`, and any other with `session`. If that is undefined, it lasts.
+    const singleQueryTransaction = this.options.autocommits ? {} : undefined;
+    const transaction = isExplicit ? block : singleQueryTransaction;
     const session = this.connection.holds(sender) ? sender : undefined;
     for (const command of commands) {
       if (block) block.last = ++this.count;
@@ -244,26 +241,26 @@ export class Blocks {
         const leaked = command.kind === 'query' && this.settings.leakedInto(sender, transaction);
         if (leaked) throw this.connection.fail(leakedSetting(leaked));
       } else {
-        this.noteSavepoint(block, command);
+        this.trackSavepoint(block, command);
       }
     }
   }
 
   /**
-   * Records a query in its block, and marks the other open blocks with which it conflicts. Fails the transaction and
+   * Notes a query in its block, and marks the other open blocks with which it conflicts. Fails the transaction and
    * throws if its own block was marked earlier.
    */
   private async trackOverlap(block: Block | undefined, text: string): Promise<void> {
     if (block?.tableUse?.conflict) throw this.connection.fail(overlapped(block.tableUse.conflict));
     for (const other of this.open.values()) {
-      if (other !== block) await other.tableUse?.compare(text, () => this.usesSnapshot());
+      if (other !== block) await other.tableUse?.detectConflict(text, () => this.keepsSnapshot());
     }
     if (block) (block.tableUse ??= new TableUse()).add(text);
   }
 
-  /** Tracks the handler's own savepoints. ROLLBACK TO forgets the settings and writes that it undoes. */
-  private noteSavepoint(block: Block | undefined, command: Command): void {
-    const savepoints = block ? (block.inner ??= new Map<string, number>()) : this.outerSavepoints;
+  /** Tracks the handler's own savepoints. ROLLBACK TO discards the settings and writes that it undoes. */
+  private trackSavepoint(block: Block | undefined, command: Command): void {
+    const savepoints = block ? (block.innerSavepoints ??= new Map<string, number>()) : this.outerSavepoints;
     if (!block) this.mayRelease = false;
     if (command.kind === 'savepoint') savepoints.set(command.name, this.count);
     if (command.kind !== 'rollback to') return;
@@ -286,16 +283,16 @@ export class Blocks {
 
   /**
    * Fails the request with 503 if the handler has rolled back a serialization failure. A rollback to a savepoint keeps
-   * the snapshot, so a retry after a serialization failure would fail again.
+   * the snapshot, so the handler's own retry would fail again.
    */
-  private async preventRetry(): Promise<void> {
+  private async failIfUnserializable(): Promise<void> {
     const cause = this.serializationFailure;
     this.serializationFailure = undefined;
-    if (!cause || !(await this.usesSnapshot())) return;
+    if (!cause || !(await this.keepsSnapshot())) return;
     this.connection.fail(unavailableError(cause));
   }
 
-  private async usesSnapshot(): Promise<boolean> {
+  private async keepsSnapshot(): Promise<boolean> {
     this.isolation ??= String(
       column((await this.connection.send('SHOW transaction_isolation')).rows[0], 'transaction_isolation'),
     );
@@ -303,14 +300,15 @@ export class Blocks {
   }
 
   /** Returns a savepoint at the current position. It reuses one if possible, which saves a round trip. */
-  private async savepoint(): Promise<Savepoint> {
-    const { unused } = this;
-    this.unused = undefined;
-    if (unused?.position === this.count) return unused;
+  private async obtainSavepoint(): Promise<Savepoint> {
+    const { reusable } = this;
+    this.reusable = undefined;
+    if (reusable?.position === this.count) return reusable;
     // Releasing the first savepoint also releases all later ones, so it must wait until no block needs them.
     const isNested = [...this.open.values()].some((block) => block.savepoint);
     const name = isNested ? `${this.options.savepoint}_${this.count}` : this.options.savepoint;
-    await this.connection.send(`${this.mayRelease && !isNested ? `RELEASE ${name}; ` : ''}SAVEPOINT ${name}`);
+    const release = this.mayRelease && !isNested ? `RELEASE ${name}; ` : '';
+    await this.connection.send(`${release}SAVEPOINT ${name}`);
     this.mayRelease ||= !isNested;
     return { name, position: this.count };
   }
@@ -318,7 +316,7 @@ export class Blocks {
   /** Tests whether the transaction is aborted by creating a savepoint, which the next block can reuse. */
   private async probeAborted(): Promise<boolean> {
     try {
-      this.unused = await this.savepoint();
+      this.reusable = await this.obtainSavepoint();
       return false;
     } catch (error) {
       if (sqlstate(error) === IN_FAILED_TRANSACTION) return true;

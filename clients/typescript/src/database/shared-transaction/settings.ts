@@ -13,7 +13,7 @@ interface Change {
 }
 
 const COMPUTED = 'a setting with a computed name';
-const DECIDE_ACCESS = new Set([
+const ACCESS_SETTINGS = new Set([
   'role',
   'session_authorization',
   'search_path',
@@ -21,23 +21,23 @@ const DECIDE_ACCESS = new Set([
   'session_replication_role',
 ]);
 /** The prefixes of extensions' settings that do not count as deciding access. */
-const TUNING = /^((pg_)?idempotency|auto_explain|hnsw|ivfflat|pg_hint_plan|pg_trgm)\./;
+const TUNING_PREFIXES = /^((pg_)?idempotency|auto_explain|hnsw|ivfflat|pg_hint_plan|pg_trgm)\./;
 
 /**
  * Whether the setting can affect which rows a query may access. Row security policies and triggers read custom
  * settings. Timeouts and planner settings expose nothing.
  */
 const decidesAccess = (name: string): boolean =>
-  name === COMPUTED || DECIDE_ACCESS.has(name) || (name.includes('.') && !TUNING.test(name));
+  name === COMPUTED || ACCESS_SETTINGS.has(name) || (name.includes('.') && !TUNING_PREFIXES.test(name));
 
 export class Settings {
   /** The value of `role` when the key was reserved. */
-  ownRole?: string;
+  reservingRole?: string;
 
   private readonly changes = new Map<string, Change[]>();
 
   /**
-   * Records a change of a setting that affects access or durability. `position` is the number of the statement. Without
+   * Notes a change of a setting that affects access or durability. `position` is the number of the statement. Without
    * `holder`, the value is meant to last.
    */
   assign({ name = COMPUTED, value, isLocal }: Assignment, position: number, holder?: object): void {
@@ -47,7 +47,7 @@ export class Settings {
     this.changes.set(name, changes);
   }
 
-  /** Forgets the changes after `position`, which a rollback to a savepoint has undone. */
+  /** Discards the changes after `position`, which a rollback to a savepoint has undone. */
   undo(position: number): void {
     for (const changes of this.changes.values()) while ((changes.at(-1)?.position ?? 0) > position) changes.pop();
   }
@@ -78,13 +78,13 @@ export class Settings {
     }
   }
 
-  /** Runs the package's statements in `ownRole`. The handler's role returns afterward, for its deferred triggers. */
-  inOwnRole(steps: Step[]): Step[] {
-    if (!this.ownRole || !(this.changes.has('role') || this.changes.has(COMPUTED))) return steps;
+  /** Makes the statements run in `reservingRole`, and then restores the handler's role for its deferred triggers. */
+  inReservingRole(steps: Step[]): Step[] {
+    if (!this.reservingRole || !(this.changes.has('role') || this.changes.has(COMPUTED))) return steps;
     const copy = (from: string, to: string) => ({
       text: `SELECT pg_catalog.set_config('${to}', pg_catalog.current_setting('${from}'), true)`,
     });
-    const enter = { text: "SELECT pg_catalog.set_config('role', $1, true)", values: [this.ownRole] };
+    const enter = { text: "SELECT pg_catalog.set_config('role', $1, true)", values: [this.reservingRole] };
     return [copy('role', 'pg_idempotency.role'), enter, ...steps, copy('pg_idempotency.role', 'role')];
   }
 

@@ -8,7 +8,7 @@ import { queryError } from '../connection.js';
 import { ResponseNotStoredError, UnfinishedError } from '../errors.js';
 import { IN_FAILED_TRANSACTION, sqlstate, translate } from '../server-errors.js';
 import type { Statement } from '../sql-text/commands.js';
-import { ENDED, tolerate } from './late-queries.js';
+import { ENDED, logIfUnhandled } from './late-queries.js';
 import { unwatched } from './other-connections.js';
 import { endedTransaction } from './rejection-errors.js';
 import { type BlockOptions, Blocks, type Connection } from './savepoints.js';
@@ -44,7 +44,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
   protected prepared?: Set<string>;
 
   private resolveEnded: (committed: boolean) => void = ignore;
-  /** `supervise` replaces the client's method. */
+  /** The client's original method, which `supervise` replaces. */
   private readonly clientQuery: ClientBase['query'];
 
   /** `pool` runs the queries that follow the COMMIT. */
@@ -114,11 +114,11 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     };
     if (this.pending || this.blocks.open.has(sender)) this.enqueue(discard).catch(ignore);
     else this.blocks.release(sender, destroy);
-    // The handler may take another client as soon as its current function has returned.
+    // In the next turn, because the handler may first take another client.
     if (this.onChange) inNextTurn(this.onChange);
   }
 
-  /** Records that the transaction has ended, which runs or rejects the queries that wait for its COMMIT. */
+  /** Notes that the transaction has ended, which runs or rejects the queries that wait for its COMMIT. */
   close(committed: boolean): void {
     this.isOpen = false;
     this.resolveEnded(committed);
@@ -126,7 +126,7 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
 
   /** Returns the error for a query that is no longer accepted. If nothing handles it, it is only logged. */
   closedError(): Error {
-    return tolerate(
+    return logIfUnhandled(
       this.failure ?? new ResponseNotStoredError(withEntry(ENDED, 'a-handler-cannot-run-in-the-transaction')),
       this.log,
     );
@@ -161,7 +161,8 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
    * has the statements that the server has confirmed.
    */
   async sendAll(steps: Step[], results: StepResult[] = []): Promise<StepResult[]> {
-    if (steps.length > 1 && (this.sendsBatches &&= steps.every(isText))) {
+    if (steps.length > 1) this.sendsBatches &&= steps.every(isText);
+    if (steps.length > 1 && this.sendsBatches) {
       try {
         await unwatched(() => sendBatch(this.client, this.clientQuery, steps, results, this.prepared));
       } catch (error) {
@@ -176,11 +177,11 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
     return results;
   }
 
-  /** Records what a statement's error means for the connection and the transaction, and returns the error. */
+  /** Notes what a statement's error means for the connection and the transaction, and returns the error. */
   private noteError(error: unknown): unknown {
-    // The rejected statement may have been the handler's cleanup.
+    // The connection is closed, because the rejected statement may have been the handler's cleanup.
     this.mustClose ||= this.isOpen && sqlstate(error) === IN_FAILED_TRANSACTION;
-    // A COMMIT that was not recognized has failed. Later statements would commit without the key.
+    // A COMMIT has escaped the parser and failed, so later statements would commit without the key.
     if (translate(error) instanceof UnfinishedError) this.fail(endedTransaction());
     return queryError(this.client, error);
   }
@@ -196,8 +197,8 @@ export class SharedTransaction<Client extends ClientBase = ClientBase> implement
       this.onChange?.();
     };
     this.queue = result.then(done, (error: unknown) => {
-      // On its own connection, the query would have met neither a closed connection nor another query's error.
-      if (!this.isOpen || sqlstate(error) === IN_FAILED_TRANSACTION) tolerate(error, this.log);
+      // These errors occur only on a shared connection, so the handler may not expect them.
+      if (!this.isOpen || sqlstate(error) === IN_FAILED_TRANSACTION) logIfUnhandled(error, this.log);
       done();
     });
     return result;

@@ -1,6 +1,6 @@
 // Pools that find the request's transaction through the asynchronous context.
 import type { Pool } from 'pg';
-import { guard, isPool } from '../connection.js';
+import { addErrorListeners, isPool } from '../connection.js';
 import { ConfigurationError } from '../errors.js';
 import { override } from './client.js';
 import { currentTransaction, ORIGINAL, originalPool, poolMethods } from './pool.js';
@@ -16,7 +16,7 @@ import { currentTransaction, ORIGINAL, originalPool, poolMethods } from './pool.
  */
 export function transactionalPool(pool: Pool): Pool {
   if (originalPool(pool) !== pool) return pool;
-  guard(pool);
+  addErrorListeners(pool);
   const find = () => (currentTransaction.getStore()?.pool === pool ? currentTransaction.getStore() : undefined);
   return override(pool, { ...poolMethods(pool, find), [ORIGINAL]: pool });
 }

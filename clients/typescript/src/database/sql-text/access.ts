@@ -33,7 +33,7 @@ export function accessOf(text: string): Access {
   const access: Access = { writes: false, locks: false, tables: [], reads: [] };
   for (const tokens of tokenize(text)) {
     let clause = ''; // The keyword that began the current list of tables, or '' outside such a list.
-    /** Records the table name that starts at this token, without TABLE, ONLY and its schema. */
+    /** Adds the table name that starts at this token, without TABLE, ONLY and its schema. */
     const addTableAt = (index: number) => {
       while (tokens[index] === 'table' || tokens[index] === 'only') index++;
       while (tokens[index + 1] === '.') index += 2;

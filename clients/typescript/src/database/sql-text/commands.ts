@@ -19,10 +19,10 @@ export type Command =
   /** `set` does nothing but change settings. */
   | { kind: 'set' | 'query'; assignments: Assignment[] };
 
-const QUERY: Command[] = [{ kind: 'query', assignments: [] }];
+const PLAIN_QUERY: Command[] = [{ kind: 'query', assignments: [] }];
 // Matches a query that starts with a relevant keyword or a comment, has several statements, or names set_config. Most
 // queries do not match, and so are never split into tokens.
-const NOTABLE =
+const NEEDS_PARSING =
   /^\s*(?:begin|start|commit|end|rollback|abort|prepare|savepoint|release|(?:re)?set|\/\*|--)|;\s*\S|set_config/i;
 const ALIASES: Record<string, string> = { authorization: 'session_authorization', schema: 'search_path' };
 
@@ -30,23 +30,24 @@ const ALIASES: Record<string, string> = { authorization: 'session_authorization'
 export function textOf(statement: Statement | object): string {
   if (typeof statement === 'string') return statement;
   const { text, cursor } = (statement ?? {}) as { text?: unknown; cursor?: object };
-  return typeof text === 'string' ? text : cursor ? textOf(cursor) : '';
+  if (typeof text === 'string') return text;
+  return cursor ? textOf(cursor) : '';
 }
 
 /** Returns one command for each statement of a query, and at least one. */
 export function parse(statement: Statement | object, values?: unknown[]): Command[] {
   const text = textOf(statement);
-  if (!NOTABLE.test(text)) return QUERY;
+  if (!NEEDS_PARSING.test(text)) return PLAIN_QUERY;
   const parameters = values ?? (statement as QueryConfig).values ?? [];
-  const commands = tokenize(text).map((tokens) => control(tokens) ?? set(tokens) ?? query(tokens, parameters));
-  return commands.length ? commands : QUERY;
+  const commands = tokenize(text).map((each) => parseControl(each) ?? parseSet(each) ?? parseQuery(each, parameters));
+  return commands.length ? commands : PLAIN_QUERY;
 }
 
-export const isBoundary = ({ kind }: Command): boolean =>
+export const beginsOrEnds = ({ kind }: Command): boolean =>
   kind === 'begin' || kind === 'commit' || kind === 'rollback' || kind === 'ends';
 
 /** Parses a transaction control statement. Returns undefined for any other. */
-function control(tokens: string[]): Command | undefined {
+function parseControl(tokens: string[]): Command | undefined {
   const [verb, second] = tokens;
   const rest = tokens.slice(second === 'work' || second === 'transaction' ? 2 : 1);
   const name = unquote(tokens.at(-1)!);
@@ -75,7 +76,7 @@ function control(tokens: string[]): Command | undefined {
 }
 
 /** Parses SET or RESET. Returns undefined for any other statement. */
-function set([verb, ...tokens]: string[]): Command | undefined {
+function parseSet([verb, ...tokens]: string[]): Command | undefined {
   if (verb !== 'set' && verb !== 'reset') return undefined;
   // Before a dot, "local" or "session" is the prefix of a custom setting's name.
   const isLocal = tokens[0] === 'local' && tokens[1] !== '.';
@@ -88,7 +89,7 @@ function set([verb, ...tokens]: string[]): Command | undefined {
 }
 
 /** Finds the set_config() calls of an ordinary statement. A SELECT that does nothing else counts as `set`. */
-function query(tokens: string[], parameters: unknown[]): Command {
+function parseQuery(tokens: string[], parameters: unknown[]): Command {
   const assignments: Assignment[] = [];
   const others: string[] = [];
   for (let index = 0; index < tokens.length; index++) {
@@ -96,7 +97,7 @@ function query(tokens: string[], parameters: unknown[]): Command {
       others.push(tokens[index]);
       continue;
     }
-    const [name, value, isLocal] = argumentsAt(tokens, index + 2).map((argument) => constant(argument, parameters));
+    const [name, value, isLocal] = argumentsAt(tokens, index + 2).map((each) => constantValue(each, parameters));
     // The change counts as local unless the third argument is recognizably false.
     assignments.push({ name: name?.toLowerCase(), value, isLocal: !/^(f|false|off|no|0)$/i.test(isLocal ?? '') });
     index++;
@@ -112,7 +113,8 @@ function argumentsAt(tokens: string[], start: number): string[][] {
   for (let index = start, depth = 0; index < tokens.length; index++) {
     const token = tokens[index];
     if (token === '(') depth++;
-    else if (token === ')' && !depth--) break;
+    else if (token === ')') depth--;
+    if (depth < 0) break;
     if (token === ',' && !depth) list.push([]);
     else list.at(-1)!.push(token);
   }
@@ -120,7 +122,7 @@ function argumentsAt(tokens: string[], start: number): string[][] {
 }
 
 /** Returns the value of a string, a boolean or a parameter, which may have casts. Otherwise returns undefined. */
-function constant([token = '', ...rest]: string[], parameters: unknown[]): string | undefined {
+function constantValue([token = '', ...rest]: string[], parameters: unknown[]): string | undefined {
   if (!/^(::\w+)*$/.test(rest.join(''))) return undefined;
   if (/^('|true$|false$)/.test(token)) return unquote(token);
   const value = token.startsWith('$') ? parameters[Number(token.slice(1)) - 1] : undefined;

@@ -40,8 +40,9 @@ export function tokenize(text: string): string[][] {
       tokens = [];
     } else {
       const word = match.toLowerCase();
-      // CREATE ... BEGIN ATOMIC opens a function's body. Inside it, each CASE has an END too.
-      if (depth ? word === 'case' : word === 'atomic' && tokens[0] === 'create' && tokens.at(-1) === 'begin') depth++;
+      const opensFunctionBody = !depth && word === 'atomic' && tokens[0] === 'create' && tokens.at(-1) === 'begin';
+      // Inside the body, CASE is counted because it has an END too.
+      if (opensFunctionBody || (depth && word === 'case')) depth++;
       else if (depth && word === 'end') depth--;
       tokens.push(word);
     }

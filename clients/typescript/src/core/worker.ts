@@ -25,7 +25,7 @@ const NEEDS_RECONCILIATION = new Columns({ needed: 'needs_reconciliation' });
  * Holds the fencing token of one run, and sends that run's statements. Each method that leaves the outcome unknown logs
  * that. A `note` goes into the attempt's history.
  */
-export class Ownership {
+export class Worker {
   readonly token: Argument = ['uuid', randomUUID()];
   /** Whether the outcome of an earlier run is unknown. Set by `readHistory`. */
   mayHaveActed = false;
