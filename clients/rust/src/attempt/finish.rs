@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::current::CurrentAttempt;
 use super::recorder::{Phase, Progress, Recording};
-use crate::core::lease::{Ending, Owner, transient_note};
+use crate::core::lease::{Ending, Worker, transient_note};
 use crate::core::reconnect::{Wait, reconnecting};
 use crate::database::{Completion, Error, statements};
 use crate::http::status::{self, Final};
@@ -37,15 +37,15 @@ pub(super) struct Reports {
 
 /// Holds the lease until the handler and the middleware have finished. Then stores the response, or ends the run
 /// without one, and reports the outcome.
-pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAttempt, reports: Reports) {
+pub(super) async fn store_outcome(config: &Config, worker: &Worker, attempt: &CurrentAttempt, reports: Reports) {
     let Reports { progress, handler, status, observer, recorded } = reports;
     // The event if the runtime shuts down first.
     observer.set(RequestOutcome::Unknown);
-    let ((recording, sent), is_unknown) = holding(config, owner, future::join(handler, status)).await;
-    let mut wait = owner.wait().in_background(config.attempt_timeout, recorded);
+    let ((recording, sent), is_unknown) = holding(config, worker, future::join(handler, status)).await;
+    let mut wait = worker.wait().in_background(config.attempt_timeout, recorded);
     // `freed` is the event if the ending lets a retry run again.
     let end = async |wait: &mut Wait<'_>, ending: Ending<'_>, freed| {
-        if !is_unknown && owner.end(ending, wait).await { freed } else { RequestOutcome::Unknown }
+        if !is_unknown && worker.end(ending, wait).await { freed } else { RequestOutcome::Unknown }
     };
     let fail = async |wait: &mut Wait<'_>, note: &str| end(wait, Ending::Fail(note), RequestOutcome::Failed).await;
     observer.set(match (attempt.withheld().map(|status| status.as_u16()), recording, sent) {
@@ -64,7 +64,7 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
         (_, _, Err(_)) => fail(&mut wait, "the application did not send the handler's response").await,
         (_, Ok(recording), Ok(sent)) => match failure(config, &recording, sent).await {
             Some(cause) => fail(&mut wait, &cause).await,
-            None => match store_retrying(config, owner, recording, &mut wait).await {
+            None => match store_retrying(config, worker, recording, &mut wait).await {
                 Ok(outcome) => outcome,
                 Err(Error::TransientStatus(_)) => fail(&mut wait, &transient_note(sent.as_u16())).await,
                 Err(error) => {
@@ -81,15 +81,15 @@ pub(super) async fn record(config: &Config, owner: &Owner, attempt: &CurrentAtte
 
 /// Awaits `request` while renewing the lease. After `attempt_timeout`, marks the attempt as unknown, because mere
 /// expiry would let a repeatable handler run twice concurrently. The second result says whether it has done so.
-async fn holding<T>(config: &Config, owner: &Owner, request: impl Future<Output = T>) -> (T, bool) {
+async fn holding<T>(config: &Config, worker: &Worker, request: impl Future<Output = T>) -> (T, bool) {
     let mut request = pin!(request);
-    if let Ok(ended) = owner.renewing(timeout(config.attempt_timeout, &mut request)).await {
+    if let Ok(ended) = worker.renewing(timeout(config.attempt_timeout, &mut request)).await {
         return (ended, false);
     }
-    owner.lease.lose();
+    worker.lease.lose();
     let mark = pin!(async {
         loop {
-            match owner.mark_unknown("the handler exceeded attempt_timeout").await {
+            match worker.mark_unknown("the handler exceeded attempt_timeout").await {
                 Err(Error::Unavailable(_)) => sleep(MARK_AGAIN_AFTER).await,
                 result => return result.is_ok(),
             }
@@ -118,43 +118,43 @@ async fn failure(config: &Config, recording: &Recording, sent: StatusCode) -> Op
 /// Stores the response without its CORS headers, and retries temporary failures until the end of the wait.
 async fn store_retrying(
     config: &Config,
-    owner: &Owner,
+    worker: &Worker,
     mut recording: Recording,
     wait: &mut Wait<'_>,
 ) -> Result<RequestOutcome, Error> {
     for name in recording.head.headers.keys().filter(|name| is_cors(name)).cloned().collect::<Vec<_>>() {
         recording.head.headers.remove(name);
     }
-    wait.run("completed", || store(config, owner, &recording)).await
+    wait.run("completed", || store(config, worker, &recording)).await
 }
 
 /// Completes the attempt with the response, or with a 410 marker if the body must not or cannot be stored. If the
 /// contract lists the status as transient, fails the run instead.
-async fn store(config: &Config, owner: &Owner, recording: &Recording) -> Result<RequestOutcome, Error> {
+async fn store(config: &Config, worker: &Worker, recording: &Recording) -> Result<RequestOutcome, Error> {
     let status = recording.head.status;
-    if let Some(runs_again) = owner.fail_if_transient(status.as_u16()).await? {
+    if let Some(runs_again) = worker.fail_if_transient(status.as_u16()).await? {
         return Ok(if runs_again { RequestOutcome::Failed } else { RequestOutcome::Unknown });
     }
     if config.store_body && recording.is_whole {
-        match complete(owner, statements::encode_response(&stored::completion(&recording.head, &recording.body))?).await
-        {
+        let completion = statements::encode_response(&stored::completion(&recording.head, &recording.body))?;
+        match complete(worker, completion).await {
             // The response exceeds the contract's size limit.
             Err(Error::InvalidArgument(_)) => {}
             result => return result,
         }
     }
-    if status.is_client_error() && owner.is_legacy().await? {
+    if status.is_client_error() && worker.is_legacy().await? {
         let check = || async {
-            let mut connection = owner.pool.acquire().await?;
-            stored::check_status(&mut connection, &owner.key, Some(&owner.token), status.as_u16()).await
+            let mut connection = worker.pool.acquire().await?;
+            stored::check_status(&mut connection, &worker.key, Some(&worker.token), status.as_u16()).await
         };
-        reconnecting(&owner.pool, check).await?;
+        reconnecting(&worker.pool, check).await?;
     }
-    complete(owner, statements::encode_response(&stored::marker(status.as_u16()))?).await
+    complete(worker, statements::encode_response(&stored::marker(status.as_u16()))?).await
 }
 
-async fn complete(owner: &Owner, completion: Completion<String>) -> Result<RequestOutcome, Error> {
-    owner.run(|| statements::finish(&owner.key, "state", &completion, Some(&owner.token))).await?;
-    owner.running.set_open(false);
+async fn complete(worker: &Worker, completion: Completion<String>) -> Result<RequestOutcome, Error> {
+    worker.run(|| statements::finish(&worker.key, "state", &completion, Some(&worker.token))).await?;
+    worker.running.set_open(false);
     Ok(RequestOutcome::Executed)
 }

@@ -9,7 +9,7 @@ use sqlx::{PgPool, Row};
 use super::resolve::decision_for;
 use super::verdict::{Recovered, Stored, UnsettledAttempt, Verdict};
 use crate::core::drain::{describe, quote};
-use crate::core::recovery::{self, Decision, NoVerdict, PAGE_ROWS, guarded, list};
+use crate::core::recovery::{self, Decision, NoVerdict, PAGE_ROWS, list, try_call};
 use crate::database::{BoxError, Error, Key, Options, checks, transaction};
 use crate::http::options::DEFAULT_ATTEMPT_TIMEOUT;
 
@@ -124,7 +124,7 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
     older_than: Duration,
     options: RecoveryOptions,
 ) -> Result<RecoveryCounts, Error> {
-    transaction::require_none("recover_attempts", "their locks would be held while it asks the provider")?;
+    transaction::require_no_transaction("recover_attempts", "their locks would be held while it asks the provider")?;
     checks::operation(operation)?;
     checks::schema(&options.calls.schema)?;
     checks::recovery_timeout(options.attempt_timeout)?;
@@ -175,7 +175,7 @@ async fn recover<F: Future<Output = Result<Verdict, BoxError>>>(
             return Err(NoVerdict::Raced);
         }
         let attempt = to_attempt(key, row)?;
-        verdict = match guarded("decide", async { decide(attempt).await }).await? {
+        verdict = match try_call("decide", async { decide(attempt).await }).await? {
             Verdict::RunAgain if may_be_running => Verdict::NotYet,
             verdict => verdict,
         };

@@ -12,7 +12,7 @@ use super::capture_layer::{Captured, Channels};
 use super::claim::{self, Claim};
 use super::finish::Reports;
 use super::recorder::{Phase, Progress, Run};
-use crate::core::lease::Owner;
+use crate::core::lease::Worker;
 use crate::database::{Detail, Error, Key, Mistake};
 use crate::http::identity::{self, IGNORED_KEY, Identity};
 use crate::http::{Config, Observer, RequestOutcome, Upload, problem, stored};
@@ -32,7 +32,7 @@ pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Up
                 Ok(Err(replay)) => Ok(replay),
                 Err(error) => Err(error),
             };
-            observer.set(RequestOutcome::of_retry(result.as_ref()));
+            observer.set(RequestOutcome::from_retry(result.as_ref()));
             Err(result.into_response())
         }
     }
@@ -59,8 +59,8 @@ async fn claim_key(
     key.options.scope_setting.clone_from(&config.scope_setting);
     let pool = config.attempt_pool.clone().unwrap_or_else(|| config.derived_pool.get(&config.pool));
     // Created before the task is spawned, so that `drain_attempts` cannot miss the run.
-    let owner = Owner::new(pool, key, uuid::Uuid::new_v4().to_string(), /* autocommit */ true);
-    tokio::spawn(claim::own(Arc::clone(config), owner, fingerprint, claim_sender, reports).in_current_span());
+    let worker = Worker::new(pool, key, uuid::Uuid::new_v4().to_string(), /* autocommit */ true);
+    tokio::spawn(claim::run_worker(Arc::clone(config), worker, fingerprint, claim_sender, reports).in_current_span());
     let interrupted = |error| Error::Unavailable(Detail::caused("the claim of the key was interrupted", error));
     match claim.await.map_err(interrupted)?? {
         Claim::Acquired(attempt) => {

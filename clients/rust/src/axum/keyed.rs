@@ -57,7 +57,7 @@ impl<S: Send + Sync, T: FromRequest<S>> FromRequest<S> for Keyed<T> {
         }
         let key = source.read(&parts).map_err(Error::into_response)?;
         let bytes = Upload::new(body, limit, /* record */ true).read().await?;
-        let fingerprint = Fingerprint::of(&parts, bytes.clone(), secret).await.map_err(Error::into_response)?;
+        let fingerprint = Fingerprint::new(&parts, bytes.clone(), secret).await.map_err(Error::into_response)?;
         if let Some(captured) = parts.extensions.get::<Captured>() {
             captured.persist();
         }

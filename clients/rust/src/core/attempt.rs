@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use sqlx::{Connection, PgConnection, PgPool, Row};
 use tracing::Instrument;
 
-use super::lease::{Ending, Lease, Owner};
+use super::lease::{Ending, Lease, Worker};
 use super::reconnect::{Wait, acquire_writable, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
@@ -151,13 +151,13 @@ pub async fn attempt<R: IntoCompletion>(
     record: impl AsyncFnOnce(&mut PgConnection, &R::Response) -> Result<(), BoxError>,
 ) -> Result<Outcome<R::Response>, Error> {
     // Tasks that each hold a connection and wait for a second one can exhaust the pool.
-    transaction::require_none("attempt", "its record must commit before the provider is called")?;
+    transaction::require_no_transaction("attempt", "its record must commit before the provider is called")?;
     checks::lease(key.lease)?;
     let request = statements::encode_request(request)?;
     // The token stays empty until `acquired` reads the one that the database generates.
-    let mut owner = Owner::new(pool.clone(), key, String::new(), /* autocommit */ false);
+    let mut worker = Worker::new(pool.clone(), key, String::new(), /* autocommit */ false);
     let mut connection = pool.acquire().await?;
-    let (key, mut transaction) = (&owner.key, connection.begin().await?);
+    let (key, mut transaction) = (&worker.key, connection.begin().await?);
     let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
     let begin = statements::begin_attempt(key, &request, None, wait);
     let row = match statements::first_call(&mut transaction, &key.options, begin).await {
@@ -174,27 +174,27 @@ pub async fn attempt<R: IntoCompletion>(
         transaction.commit().await?;
         return statements::require_finished(&row).and_then(|()| statements::outcome(&row));
     }
-    owner.acquired(&row, sent)?;
-    let owner = Arc::new(owner);
+    worker.acquired(&row, sent)?;
+    let worker = Arc::new(worker);
     let mut unfinished =
-        Unfinished { owner: Arc::clone(&owner), ending: Some(Ending::Release("the call did not start")) };
+        Unfinished { worker: Arc::clone(&worker), ending: Some(Ending::Release("the call did not start")) };
     transaction.commit().await?;
     drop(connection);
 
-    owner.running.set_open(true);
+    worker.running.set_open(true);
     let current = Attempt {
         provider_key: row.try_get("provider_key")?,
         number: row.try_get("attempt")?,
         request: row.try_get("request")?,
-        may_have_acted: owner.may_have_acted().await?,
-        lease: owner.lease.clone(),
+        may_have_acted: worker.may_have_acted().await?,
+        lease: worker.lease.clone(),
     };
     unfinished.ending = Some(Ending::Fail("the call was canceled or panicked"));
-    let called = owner.renewing(call(current)).await.map(R::into_completion);
-    let mut wait = owner.wait();
+    let called = worker.renewing(call(current)).await.map(R::into_completion);
+    let mut wait = worker.wait();
     let (result, ending) = match called {
         Ok(completion) => {
-            (store(&owner, &mut wait, completion, record).await, Ending::Fail("the response could not be stored"))
+            (store(&worker, &mut wait, completion, record).await, Ending::Fail("the response could not be stored"))
         }
         Err(Failure { cause, may_have_acted: true }) => {
             let detail = Detail::caused("the provider may have been called, but the result was not stored", cause);
@@ -205,9 +205,9 @@ pub async fn attempt<R: IntoCompletion>(
             (Err(Error::NotPerformed(detail)), Ending::Release("the provider did nothing"))
         }
     };
-    if owner.running.is_open() && !wait.has_expired {
+    if worker.running.is_open() && !wait.has_expired {
         unfinished.ending = Some(ending);
-        owner.end(ending, &mut wait).await;
+        worker.end(ending, &mut wait).await;
     }
     unfinished.ending = None;
     result
@@ -215,16 +215,16 @@ pub async fn attempt<R: IntoCompletion>(
 
 /// Stores the provider's response, unless its status is transient. Every error says that the provider was called.
 async fn store<T: Serialize + DeserializeOwned>(
-    owner: &Owner,
+    worker: &Worker,
     wait: &mut Wait<'_>,
     completion: Completion<T>,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
     let status = encoded.http_status;
-    let result = match wait.run(state(&encoded), || owner.fail_if_transient(status)).await {
-        Ok(None) if encoded.refused => refuse(owner, wait, &encoded).await,
-        Ok(None) => complete(owner, wait, &encoded, completion.response, record).await,
+    let result = match wait.run(state(&encoded), || worker.fail_if_transient(status)).await {
+        Ok(None) if encoded.refused => refuse(worker, wait, &encoded).await,
+        Ok(None) => complete(worker, wait, &encoded, completion.response, record).await,
         Ok(Some(_)) => {
             Err(Error::TransientStatus(Detail::new(format!("a response with status {status} is not final"))))
         }
@@ -235,45 +235,45 @@ async fn store<T: Serialize + DeserializeOwned>(
 
 /// Stores a refusal. It has no `record`, so the statement can be retried.
 async fn refuse<T: DeserializeOwned>(
-    owner: &Owner,
+    worker: &Worker,
     wait: &mut Wait<'_>,
     encoded: &Completion<String>,
 ) -> Result<Outcome<T>, Error> {
     let tries = AtomicU32::new(0);
     let statement = || {
         tries.fetch_add(1, Relaxed);
-        statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token))
+        statements::finish(&worker.key, OUTCOME, encoded, Some(&worker.token))
     };
-    let row = wait.run(state(encoded), || owner.run(statement)).await?;
-    owner.running.set_open(false);
+    let row = wait.run(state(encoded), || worker.run(statement)).await?;
+    worker.running.set_open(false);
     // If only the confirmation of a try was lost, its retry is no replay for the caller.
     statements::outcome(&row).map(|it| Outcome { replayed: it.replayed && tries.into_inner() == 1, ..it })
 }
 
 /// Runs `record`, and completes the attempt in the same transaction.
 async fn complete<T: DeserializeOwned>(
-    owner: &Owner,
+    worker: &Worker,
     wait: &mut Wait<'_>,
     encoded: &Completion<String>,
     response: T,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
     // The pool's connections may have been closed during the call. `record` can run only once, so it is not retried.
-    let begin = || async { Transaction::begin(Box::new(acquire_writable(&owner.pool).await?), "BEGIN").await };
-    let mut transaction = wait.run(state(encoded), || reconnecting(&owner.pool, begin)).await?;
+    let begin = || async { Transaction::begin(Box::new(acquire_writable(&worker.pool).await?), "BEGIN").await };
+    let mut transaction = wait.run(state(encoded), || reconnecting(&worker.pool, begin)).await?;
     let result = async {
         let failed = |cause| Error::ResponseNotStored(Detail::caused("record failed", cause));
-        // `protect_record` would take a snapshot, after which `record` could not choose its isolation level.
+        // No `guard_record_callback`: its query would keep `record` from choosing an isolation level.
         record(transaction.connection(), &response).await.map_err(failed)?;
-        transaction.verify_and_lower_fence().await?;
-        let finish = statements::finish(&owner.key, OUTCOME, encoded, Some(&owner.token));
+        transaction.verify_and_reset().await?;
+        let finish = statements::finish(&worker.key, OUTCOME, encoded, Some(&worker.token));
         statements::outcome(&finish.fetch_one(transaction.connection()).await?)
     }
     .await;
     let outcome = transaction.end(result).await?;
-    owner.running.set_open(false);
+    worker.running.set_open(false);
     if outcome.replayed {
-        owner.warn_of_late_record();
+        worker.warn_of_late_record();
     }
     Ok(outcome)
 }
@@ -284,15 +284,15 @@ fn state(completion: &Completion<String>) -> &'static str {
 
 /// Ends the run in the background if its future is dropped, so that a retry need not wait for the lease.
 struct Unfinished {
-    owner: Arc<Owner>,
+    worker: Arc<Worker>,
     ending: Option<Ending<'static>>,
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
         if let (Some(ending), Ok(runtime)) = (self.ending, tokio::runtime::Handle::try_current()) {
-            let owner = Arc::clone(&self.owner);
-            runtime.spawn(async move { owner.end(ending, &mut owner.wait()).await }.in_current_span());
+            let worker = Arc::clone(&self.worker);
+            runtime.spawn(async move { worker.end(ending, &mut worker.wait()).await }.in_current_span());
         }
     }
 }

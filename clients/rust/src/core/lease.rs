@@ -54,7 +54,7 @@ pub(crate) enum Ending<'a> {
 }
 
 /// Holds the fencing token of one run, and sends that run's statements.
-pub(crate) struct Owner {
+pub(crate) struct Worker {
     pub pool: PgPool,
     pub key: Key,
     pub token: String,
@@ -72,7 +72,7 @@ pub(crate) struct Owner {
     pub has_lost_result: AtomicBool,
 }
 
-impl Owner {
+impl Worker {
     /// Registers a run that is about to claim its key.
     pub fn new(pool: PgPool, key: Key, token: String, autocommit: bool) -> Self {
         let running = Running::new(&key);

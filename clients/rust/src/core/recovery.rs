@@ -116,11 +116,11 @@ pub(crate) async fn commit_verdict(
             return Err(NoVerdict::Raced);
         }
         if let Some(record) = record {
-            transaction.protect_record().await?;
-            guarded("record", async { record(transaction.connection()).await }).await?;
+            transaction.guard_record_callback().await?;
+            try_call("record", async { record(transaction.connection()).await }).await?;
             transaction.allow_commit().await.map_err(failed)?;
         }
-        transaction.verify_and_lower_fence().await.map_err(failed)
+        transaction.verify_and_reset().await.map_err(failed)
     }
     .await;
     transaction.end(result).await
@@ -138,7 +138,7 @@ async fn without_long_wait(connection: &mut PgConnection, statement: statements:
 }
 
 /// Runs the application's callback, and turns its error or panic into a failure of this key only.
-pub(crate) async fn guarded<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, NoVerdict> {
+pub(crate) async fn try_call<T>(name: &str, work: impl Future<Output = Result<T, BoxError>>) -> Result<T, NoVerdict> {
     let result = AssertUnwindSafe(work).catch_unwind().await;
     result.unwrap_or_else(|_| Err(format!("{name} panicked").into())).map_err(NoVerdict::Failed)
 }

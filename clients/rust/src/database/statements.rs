@@ -29,7 +29,7 @@ pub(crate) fn select(options: &Options, columns: &str, function: &str, arguments
 
 /// Calls a function whose first three arguments identify the record. The caller binds `arguments`, from `$4`.
 pub(crate) fn call(key: &Key, columns: &str, function: &str, arguments: &str) -> Statement {
-    // An argument is evaluated before the function checks its grants.
+    // The first argument sets `scope_setting`, so that it applies to the grant check without another round trip.
     let scope = key.options.scope_setting.as_ref().map_or("$1".into(), |name| {
         let name = name.replace('\\', r"\\").replace('\'', "''");
         format!("CASE WHEN pg_catalog.set_config(E'{name}', $1, true) IS NOT NULL THEN $1 END")
@@ -46,7 +46,7 @@ pub(crate) fn may_call(options: &Options, function: &str) -> Statement {
     sqlx::query("SELECT pg_catalog.has_function_privilege(pg_catalog.to_regproc($1), 'EXECUTE') IS TRUE").bind(name)
 }
 
-/// Runs the first call for a key or message, which is the one that finds an installation missing.
+/// Runs the first call for a key or message, and explains the error if the installation is missing.
 pub(crate) async fn first_call(
     connection: &mut PgConnection,
     options: &Options,
@@ -65,8 +65,7 @@ pub(crate) fn if_not_installed(options: &Options, error: sqlx::Error) -> Error {
     Mistake::if_not_installed(error, &message)
 }
 
-/// Formats a duration as an interval of at most a century. `Duration::MAX` means no limit, but does not fit in an
-/// interval.
+/// Formats a duration as an interval. It is capped at a century, because `Duration::MAX` (no limit) would not fit.
 pub(crate) fn interval(duration: Duration) -> String {
     const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
     format!("{} microseconds", duration.min(CENTURY).as_micros())
@@ -74,10 +73,10 @@ pub(crate) fn interval(duration: Duration) -> String {
 
 /// Reserves the key and returns `None`, or returns the row of the stored outcome.
 ///
-/// To save a round trip, the statement also evaluates [`transaction::lower_fence`]. That is safe this early, because it
-/// takes effect only at commit, and an unfinished reservation cannot commit.
+/// To save a round trip, the statement also resets the read-only default. That is safe this early, because it takes
+/// effect only at commit, and an unfinished reservation cannot commit.
 pub(crate) async fn reserve(within: &mut Transaction<'_>, key: &Key, request: &str) -> Result<Option<PgRow>, Error> {
-    let columns = format!("{OUTCOME}, {} AS fence", transaction::lower_fence("$6"));
+    let columns = format!("{OUTCOME}, {} AS fence", transaction::reset_read_only_default("$6"));
     let statement = call(key, &columns, "reserve_request", "$4::jsonb, $5::interval")
         .bind(request)
         .bind(key.options.wait_timeout.map(interval))
@@ -93,7 +92,7 @@ async fn prepare(within: &mut Transaction<'_>, options: &Options, row: &PgRow, i
     if !is_new {
         prepare_replay(within.connection(), options).await?;
     } else if row.try_get::<Option<&str>, _>("fence")?.is_none() {
-        // No fence could be raised, as behind a pooler, so the narrower defense is needed.
+        // There was no read-only default to reset, as behind a pooler, so the narrower defense is needed.
         within.close_if_aborted().await?;
     }
     Ok(())
@@ -106,19 +105,18 @@ pub(crate) async fn complete<T: Serialize>(
     columns: &str,
     completion: &Completion<T>,
 ) -> Result<PgRow, Error> {
-    let connection = within.intact()?;
+    let connection = within.require_intact()?;
     let statement = finish(key, columns, &encode_response(completion)?, None);
     statement.fetch_one(connection).await.map_err(|error| match Error::from(error) {
-        Error::WrongState(_) => transaction::ended(),
-        error if error.is_read_only() => transaction::ended(),
+        Error::WrongState(_) => transaction::ended_early(),
+        error if error.is_read_only() => transaction::ended_early(),
         error => error,
     })
 }
 
-/// Records a message, and evaluates [`transaction::lower_fence`] in the same statement. Returns true for the first
-/// delivery.
+/// Accepts a message, and resets the read-only default in the same statement. Returns true for the first delivery.
 pub(crate) async fn accept(within: &mut Transaction<'_>, message: &Message, content: &str) -> Result<bool, Error> {
-    let columns = format!("*, {} AS fence", transaction::lower_fence("$5"));
+    let columns = format!("*, {} AS fence", transaction::reset_read_only_default("$5"));
     let statement = select(&message.options, &columns, "accept_message", "$1, $2, $3::jsonb, $4::interval")
         .bind(&message.subscriber)
         .bind(&message.id)

@@ -2,7 +2,7 @@
 //!
 //! That code gets a plain connection, so it can end the transaction: with `COMMIT` or `ROLLBACK`, or through sqlx,
 //! which rolls back one level too many if a savepoint fails or is canceled. Its later statements would then commit
-//! without the key. The *fence* prevents this: the session is read-only by default until this transaction commits.
+//! without the key. To prevent this, the session gets a read-only default until this transaction commits.
 //! A pooler rules that out, so two narrower defenses exist for sqlx's rollback: `connection` and `close_if_aborted`.
 
 use std::cell::Cell;
@@ -20,10 +20,10 @@ use sqlx_core::transaction::TransactionManager;
 use super::errors::{Detail, Error};
 use super::troubleshooting::Mistake;
 
-/// The fence is session state, so it is raised only if the session belongs to this client. sqlx sends
-/// `extra_float_digits` when it connects, which a pooler does not pass on. Reading its source is slow, so the value
-/// `down` remembers the result. Lowering the fence resets the default, so its reset value must be `off` too.
-const CAN_FENCE: &str = "CASE \
+/// True if the session is not pooled, and `default_transaction_read_only` is `off` now and after a reset. A pooler does
+/// not pass on the `extra_float_digits` that sqlx sends when it connects. Reading that setting's source is slow, so it
+/// is skipped if `pg_idempotency.fence` is `down`, which shows that the session has passed before.
+const CAN_SET_READ_ONLY: &str = "CASE \
     WHEN pg_catalog.current_setting('default_transaction_read_only') = 'on' \
         OR pg_catalog.current_setting('extra_float_digits') = '1' THEN false \
     WHEN pg_catalog.set_config('default_transaction_read_only', NULL, true) = 'on' THEN false \
@@ -31,7 +31,7 @@ const CAN_FENCE: &str = "CASE \
     ELSE EXISTS (SELECT FROM pg_catalog.pg_show_all_settings() \
         WHERE name = 'extra_float_digits' AND source = 'client') END";
 
-/// Fails with SQLSTATE 42704 if an earlier message has begun the transaction, which raising the fence would commit.
+/// Fails with SQLSTATE 42704 if an earlier message has begun the transaction, which `begin` would otherwise commit.
 const REQUIRE_NEW: &str = "SELECT pg_catalog.current_setting('a transaction is already open') \
     WHERE pg_catalog.transaction_timestamp() <> pg_catalog.statement_timestamp()";
 
@@ -44,7 +44,7 @@ tokio::task_local! {
 }
 
 /// Fails if `function` is called within application code that runs in one of the crate's transactions.
-pub(crate) fn require_none(function: &str, reason: &str) -> Result<(), Error> {
+pub(crate) fn require_no_transaction(function: &str, reason: &str) -> Result<(), Error> {
     if IN_TRANSACTION.try_with(Cell::get) != Ok(true) {
         return Ok(());
     }
@@ -62,10 +62,9 @@ pub(crate) fn acquire<'a, 'c: 'a>(
     database.acquire().map(|result| result.map(|connection| Box::new(connection) as AnyConnection<'a>)).boxed()
 }
 
-/// Returns an SQL expression that removes the session's read-only default (the fence) of the transaction `id`, with
-/// effect from the next commit. It is null if there is no fence. It resets the default, because `off` would override an
-/// operator's later change.
-pub(crate) fn lower_fence(id: &str) -> String {
+/// Returns an SQL expression that resets the read-only default of the transaction `id`, with effect from the next
+/// commit, or is null if there is none. Setting `off` instead would override an operator's later change.
+pub(crate) fn reset_read_only_default(id: &str) -> String {
     format!(
         "CASE WHEN pg_catalog.current_setting('pg_idempotency.fence', true) = {id} \
          THEN pg_catalog.set_config('default_transaction_read_only', NULL, false) \
@@ -74,41 +73,38 @@ pub(crate) fn lower_fence(id: &str) -> String {
 }
 
 /// A transaction, or a savepoint in the caller's transaction. Dropping it rolls back.
-/// `sqlx::Transaction` would release the connection after a failed `COMMIT`, with the fence still raised.
+/// `sqlx::Transaction` would release the connection after a failed `COMMIT`, still read-only.
 ///
-/// Before [`commit`](Self::commit), a statement must evaluate [`lower_fence`], and one must succeed after the
-/// application's last statement, because `COMMIT` of an aborted transaction reports no error.
+/// Before [`commit`](Self::commit), a statement must evaluate [`reset_read_only_default`], and one must succeed after
+/// the application's last statement, because `COMMIT` of an aborted transaction reports no error.
 pub(crate) struct Transaction<'a> {
     connection: AnyConnection<'a>,
-    /// Unique in this process. `pg_idempotency.fence` holds it while this transaction's fence is raised.
+    /// Unique in this process. The setting `pg_idempotency.fence` holds it until the read-only default is reset.
     pub id: String,
     /// The number of sqlx transactions and savepoints around this one. Unless it is 0, this one is a savepoint.
     outer: usize,
-    /// False once `commit` has succeeded or `queue_rollback` has run.
-    open: bool,
+    needs_rollback: bool,
     /// True if sqlx has ended the transaction, and `connection` has begun a substitute that must not commit.
-    lost: bool,
+    was_replaced: bool,
 }
 
 impl<'a> Transaction<'a> {
     /// Starts a transaction with the statement `begin`, or a savepoint if sqlx already has a transaction.
-    ///
-    /// Where `CAN_FENCE` allows it, a new transaction first commits the fence, a read-only default for the session, so
-    /// that no rollback undoes it.
+    /// If possible, a new transaction first commits the session's read-only default, so that no rollback undoes it.
     pub async fn begin(connection: AnyConnection<'a>, begin: &str) -> Result<Self, Error> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
-        let (id, outer) =
-            (COUNT.fetch_add(1, Ordering::Relaxed).to_string(), Manager::get_transaction_depth(&connection));
+        let id = COUNT.fetch_add(1, Ordering::Relaxed).to_string();
+        let outer = Manager::get_transaction_depth(&connection);
         // The chained transaction keeps the isolation level and the access mode of the first one.
         let statement = (outer == 0).then(|| {
             format!(
                 "{begin}; {REQUIRE_NEW}; SELECT pg_catalog.set_config('default_transaction_read_only', 'on', false), \
-                 pg_catalog.set_config('pg_idempotency.fence', '{id}', false) WHERE {CAN_FENCE}; \
+                 pg_catalog.set_config('pg_idempotency.fence', '{id}', false) WHERE {CAN_SET_READ_ONLY}; \
                  COMMIT AND CHAIN; SET LOCAL pg_idempotency.open = on"
             )
         });
-        let mut transaction = Self { connection, id, outer, open: true, lost: false };
-        match start(&mut transaction.connection, statement).await.map_err(Error::from) {
+        let mut transaction = Self { connection, id, outer, needs_rollback: true, was_replaced: false };
+        match send_begin(&mut transaction.connection, statement).await.map_err(Error::from) {
             // The error of `REQUIRE_NEW`.
             Err(error) if outer == 0 && error.has_sqlstate("42704") => Err(Mistake::HANDLER.error(
                 "the connection was in a transaction that sqlx did not begin, which is now rolled back; call begin() \
@@ -119,7 +115,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the connection for the next statement. If sqlx has ended the transaction, begins another that never
-    /// commits. Unlike the fence, this works with a pooler.
+    /// commits. Unlike the read-only default, this works with a pooler.
     pub fn connection(&mut self) -> &mut PgConnection {
         // A try fails only by consuming the error of an earlier statement, so a later one can succeed. The limit keeps
         // this loop, which never yields, from running indefinitely.
@@ -127,10 +123,10 @@ impl<'a> Transaction<'a> {
             if self.connection.is_in_transaction() {
                 break;
             }
-            self.lost = true;
-            let mut begin = start(&mut self.connection, None);
+            self.was_replaced = true;
+            let mut begin = send_begin(&mut self.connection, None);
             if (&mut begin).now_or_never().is_none() {
-                // The statement is queued, and dropping the future would queue a rollback.
+                // BEGIN is queued. The future is leaked, because dropping it would queue a rollback.
                 mem::forget(begin);
             }
         }
@@ -142,24 +138,25 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the connection, unless sqlx has left this transaction or is still in a savepoint of it.
-    pub fn intact(&mut self) -> Result<&mut PgConnection, Error> {
-        if self.lost || Manager::get_transaction_depth(&self.connection) != self.outer + 1 {
-            return Err(ended());
+    pub fn require_intact(&mut self) -> Result<&mut PgConnection, Error> {
+        if self.was_replaced || Manager::get_transaction_depth(&self.connection) != self.outer + 1 {
+            return Err(ended_early());
         }
         Ok(&mut self.connection)
     }
 
-    /// Lowers the fence of an outermost transaction. Fails if application code has aborted or ended it.
-    pub async fn verify_and_lower_fence(&mut self) -> Result<(), Error> {
-        let check = format!("{} WHERE pg_catalog.current_setting('pg_idempotency.open', true) = 'on'", self.lowering());
-        self.intact()?.fetch_optional(AssertSqlSafe(check)).await?.map(drop).ok_or_else(ended)
+    /// Resets the read-only default. Fails if application code has aborted or ended this outermost transaction.
+    pub async fn verify_and_reset(&mut self) -> Result<(), Error> {
+        let reset = self.reset_statement();
+        let check = format!("{reset} WHERE pg_catalog.current_setting('pg_idempotency.open', true) = 'on'");
+        self.require_intact()?.fetch_optional(AssertSqlSafe(check)).await?.map(drop).ok_or_else(ended_early)
     }
 
     /// Makes the server close the connection at the next error after the transaction is aborted, such as that of a
     /// savepoint. The first error is reported normally; it aborts the subtransaction, which restores the setting.
     /// This has no effect after the application has rolled back to a savepoint, which starts another subtransaction.
     pub async fn close_if_aborted(&mut self) -> Result<(), Error> {
-        // The connection of an outer transaction belongs to the caller.
+        // Not in the caller's transaction, whose connection must stay open.
         if self.outer == 0 {
             let statement = "SET LOCAL exit_on_error = on; SAVEPOINT pg_idempotency; SET LOCAL exit_on_error = off";
             self.connection.execute(statement).await?;
@@ -174,14 +171,14 @@ impl<'a> Transaction<'a> {
              SELECT pg_catalog.current_setting('COMMIT is not allowed in the callback; use a savepoint')",
             self.outer
         );
-        self.intact()?.execute(AssertSqlSafe(declare)).await?;
+        self.require_intact()?.execute(AssertSqlSafe(declare)).await?;
         Ok(())
     }
 
-    /// Prepares for the recovery's `record` with the defenses that `consume` has. Call `allow_commit` after it.
-    pub async fn protect_record(&mut self) -> Result<(), Error> {
-        let fence = sqlx::query("SELECT WHERE pg_catalog.current_setting('pg_idempotency.fence', true) = $1");
-        if fence.bind(&self.id).fetch_optional(self.intact()?).await?.is_none() {
+    /// Gives the recovery's `record` callback the defenses that `consume` has. Call `allow_commit` after it.
+    pub async fn guard_record_callback(&mut self) -> Result<(), Error> {
+        let has_default = sqlx::query("SELECT WHERE pg_catalog.current_setting('pg_idempotency.fence', true) = $1");
+        if has_default.bind(&self.id).fetch_optional(self.require_intact()?).await?.is_none() {
             self.close_if_aborted().await?;
         }
         self.forbid_commit().await
@@ -190,9 +187,9 @@ impl<'a> Transaction<'a> {
     /// Reverses `forbid_commit`. Fails if application code has aborted or ended the transaction.
     pub async fn allow_commit(&mut self) -> Result<(), Error> {
         let close = format!("CLOSE pg_idempotency_{}", self.outer);
-        match self.intact()?.execute(AssertSqlSafe(close)).await.map_err(Error::from) {
+        match self.require_intact()?.execute(AssertSqlSafe(close)).await.map_err(Error::from) {
             // invalid_cursor_name: the cursor has ended with its transaction.
-            Err(error) if error.has_sqlstate("34000") => Err(ended()),
+            Err(error) if error.has_sqlstate("34000") => Err(ended_early()),
             result => result.map(drop),
         }
     }
@@ -208,9 +205,9 @@ impl<'a> Transaction<'a> {
     }
 
     pub async fn commit(mut self) -> Result<(), Error> {
-        let result = async { Ok(Manager::commit(self.intact()?).await?) }.await;
+        let result = async { Ok(Manager::commit(self.require_intact()?).await?) }.await;
         match result {
-            Ok(()) => self.open = false,
+            Ok(()) => self.needs_rollback = false,
             Err(_) => self.roll_back().await,
         }
         result
@@ -223,8 +220,7 @@ impl<'a> Transaction<'a> {
     pub async fn roll_back(mut self) {
         if self.outer > 0 && Manager::get_transaction_depth(&self.connection) <= self.outer {
             // The savepoint still exists, but sqlx no longer counts it, so this rebuilds sqlx's private name for it.
-            // If the statement fails, it aborts the caller's transaction. `open` can stay true, because `drop` finds
-            // no level left to roll back.
+            // A failure aborts the caller's transaction. Either way, `drop` finds no level left to roll back.
             self.drain().await;
             let statement = format!("ROLLBACK TO SAVEPOINT _sqlx_savepoint_{}", self.outer);
             let _ = self.connection.execute(AssertSqlSafe(statement)).await;
@@ -239,10 +235,10 @@ impl<'a> Transaction<'a> {
         while let Err(sqlx::Error::Database(_)) = self.connection.flush().await {}
     }
 
-    /// Queues the rollback and the removal of the read-only default, without waiting, so that `drop` can call it. The
+    /// Queues the rollback and the reset of the read-only default, without waiting, so that `drop` can call it. The
     /// statements run before any others on the connection, also if it returns to a pool.
     fn queue_rollback(&mut self) {
-        if !mem::take(&mut self.open) {
+        if !mem::take(&mut self.needs_rollback) {
             return;
         }
         let depth = Manager::get_transaction_depth(&self.connection);
@@ -253,18 +249,22 @@ impl<'a> Transaction<'a> {
             return;
         }
         // Twice, because a request to cancel the application's statement can arrive late and hit one of these.
-        for end in [if depth == 0 { "ROLLBACK; " } else { "" }, ""] {
-            // Only `begin` queues its statement without waiting. If it has not finished, dropping it rolls back.
-            let statement = format!("{end}BEGIN; {}; COMMIT AND CHAIN", self.lowering());
-            if let Some(Ok(())) = start(&mut self.connection, Some(statement)).now_or_never() {
-                Manager::start_rollback(&mut self.connection);
-            }
+        self.queue_reset(/* roll_back_first */ depth == 0);
+        self.queue_reset(/* roll_back_first */ false);
+    }
+
+    /// Queues a transaction that resets the read-only default. It is passed off as a `BEGIN`, the only statement that
+    /// sqlx queues without waiting. The empty chained transaction is rolled back here, or by dropping the future.
+    fn queue_reset(&mut self, roll_back_first: bool) {
+        let rollback = if roll_back_first { "ROLLBACK; " } else { "" };
+        let statement = format!("{rollback}BEGIN; {}; COMMIT AND CHAIN", self.reset_statement());
+        if let Some(Ok(())) = send_begin(&mut self.connection, Some(statement)).now_or_never() {
+            Manager::start_rollback(&mut self.connection);
         }
     }
 
-    /// Returns the statement that evaluates [`lower_fence`] for this transaction.
-    fn lowering(&self) -> String {
-        format!("SELECT {}", lower_fence(&format!("'{}'", self.id)))
+    fn reset_statement(&self) -> String {
+        format!("SELECT {}", reset_read_only_default(&format!("'{}'", self.id)))
     }
 }
 
@@ -274,13 +274,13 @@ impl Drop for Transaction<'_> {
     }
 }
 
-pub(crate) fn ended() -> Error {
+pub(crate) fn ended_early() -> Error {
     Error::WrongState(Detail::new(Mistake::HANDLER.explain(
         "the transaction ended early, through COMMIT, ROLLBACK, or a savepoint that failed or was canceled; use \
          savepoints and return their errors, or use Mode::Attempt for a handler that manages its own transactions",
     )))
 }
 
-fn start(connection: &mut PgConnection, statement: Option<String>) -> BoxFuture<'_, sqlx::Result<()>> {
+fn send_begin(connection: &mut PgConnection, statement: Option<String>) -> BoxFuture<'_, sqlx::Result<()>> {
     Manager::begin(connection, statement.map(|text| AssertSqlSafe(text).into_sql_str())).boxed()
 }

@@ -73,7 +73,7 @@ impl RequestOutcome {
     }
 
     /// Returns the outcome of a request that did not get its key, from its replay or its error.
-    pub(crate) fn of_retry(result: Result<&Response, &Error>) -> Self {
+    pub(crate) fn from_retry(result: Result<&Response, &Error>) -> Self {
         match result {
             Ok(replay) if replay.extensions().get::<Marker>().is_some() => Self::Gone,
             Ok(replay) if replay.extensions().get::<FinalUnknown>().is_some() => Self::Unknown,

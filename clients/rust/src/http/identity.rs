@@ -44,7 +44,7 @@ pub(crate) async fn identify(
     }
     let identity = async {
         let key = key.map_err(Error::into_response)?;
-        let fingerprint = Fingerprint::of(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
+        let fingerprint = Fingerprint::new(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
         let encoded = fingerprint.and_then(|fingerprint| statements::encode_request(&fingerprint));
         Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
     };

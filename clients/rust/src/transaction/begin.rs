@@ -85,20 +85,19 @@ impl Slot {
         })?;
         if matches!(*state, State::Unused) {
             let observer = self.observer.upgrade().unwrap_or_default();
-            let identity = self.receive(request, &observer).await?;
+            let identity = self.identify(request, &observer).await?;
             let begun = self.begin(request, identity).await;
             match &begun {
-                Ok(State::Replayed(replay)) => observer.set(RequestOutcome::of_retry(Ok(replay))),
+                Ok(State::Replayed(replay)) => observer.set(RequestOutcome::from_retry(Ok(replay))),
                 Ok(_) => {}
-                Err(error) => observer.set(RequestOutcome::of_retry(Err(error))),
+                Err(error) => observer.set(RequestOutcome::from_retry(Err(error))),
             }
             *state = begun.map_err(Error::into_response)?;
             // Fails only in a task that the application has spawned, where `attempt` could not see the flag anyway.
             let _ = IN_TRANSACTION.try_with(|flag| flag.set(true));
         }
         if let State::Open(open) = &mut *state {
-            // Middleware retries with a copy of the request that it made before the handler ran. Such a copy has
-            // counted fewer extractions than the transaction.
+            // Differing counts reveal a retry by middleware, which uses a copy of the request from before the handler.
             open.retried |= open.used && self.extractions != open.extractions;
             if open.retried {
                 return Err(Mistake::ROUTE_SETUP.error(RETRIED).into_response());
@@ -109,9 +108,8 @@ impl Slot {
         Ok(state)
     }
 
-    /// Identifies the request. Also waits for the body of a request without a key, so that a slow upload holds no
-    /// connection.
-    async fn receive(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
+    /// Identifies the request, and waits for its body even without a key, so that a slow upload holds no connection.
+    async fn identify(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
         let identity = match (self.config.mode, self.role) {
             (Some(Mode::Attempt), _) | (_, Role::Exempt) => Identity::NoKey,
@@ -121,7 +119,7 @@ impl Slot {
         Ok(identity)
     }
 
-    /// Begins the transaction, applies `scope_setting`, and reserves the key, if any. A used key gives its replay.
+    /// Begins the transaction, applies `scope_setting`, and reserves the key, if any. A used key returns its replay.
     async fn begin(&self, request: &Parts, identity: Identity) -> Result<State, Error> {
         let config = &*self.config;
         let scope = match &identity {

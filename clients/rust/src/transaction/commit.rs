@@ -83,10 +83,10 @@ impl Exchange {
         // If the application still holds `Tx`, the transaction rolls back when that is dropped.
         let remaining = self.state.try_lock().map(|mut state| mem::take(&mut *state));
         let Ok(State::Open(Open { mut transaction, .. })) = remaining else { return result };
-        // If the handler has ended the transaction, the fence rejects its next write with a read-only error, which
-        // looks like a temporary failure. Verifying the transaction reveals the real cause.
+        // A read-only error looks temporary, but also occurs if the handler has ended the transaction and then
+        // written. Verifying the transaction reveals that cause.
         let is_read_only = result.as_ref().is_ok_and(|response| response.extensions().get::<ReadOnly>().is_some());
-        let checked = if is_read_only { transaction.verify_and_lower_fence().await } else { Ok(()) };
+        let checked = if is_read_only { transaction.verify_and_reset().await } else { Ok(()) };
         transaction.roll_back().await;
         match checked {
             Err(ended @ Error::WrongState(_)) => Err(ended),
@@ -98,23 +98,23 @@ impl Exchange {
     /// qualify for a commit.
     async fn try_commit(&self, response: Response) -> Result<Response, Error> {
         let succeeded = status::is_success(response.status());
-        // These initial values apply if the lock is taken, which means that something still holds `Tx`: the response
-        // stream or a spawned (`detached`) task. A body of known size is assumed not to be such a stream.
-        let (mut buffer, mut detached) = (true, response.body().size_hint().exact().is_some());
+        // These initial values apply if the lock is taken, so that the response stream or a spawned task still holds
+        // `Tx`. With a body of known size, it is assumed to be a task.
+        let (mut must_buffer, mut task_holds_tx) = (true, response.body().size_hint().exact().is_some());
         if let Ok(mut state) = self.state.try_lock() {
             match &mut *state {
                 State::Replayed(replay) => return Ok(mem::take(replay)),
                 State::Unused if self.has_key && succeeded => {
-                    return self.report(Mistake::BYPASS, UNUSED).map(|()| response);
+                    return self.report_unprotected(Mistake::BYPASS, UNUSED).map(|()| response);
                 }
                 State::Unused | State::Delegated => return Ok(response),
-                // A response to GET is never stored, so it may be large or endless.
-                State::Open(_) => (buffer, detached) = (self.takes_key, false),
+                // A response to GET is not buffered: it is never stored, and may be endless.
+                State::Open(_) => (must_buffer, task_holds_tx) = (self.takes_key, false),
             }
         }
-        if !self.is_final(&response) {
+        if !self.may_commit(&response) {
             return Ok(response);
-        } else if detached && self.config.mode.is_some() {
+        } else if task_holds_tx && self.config.mode.is_some() {
             return Err(Mistake::HANDLER.error(DETACHED));
         }
 
@@ -122,7 +122,7 @@ impl Exchange {
         let (mut parts, mut body) = response.into_parts();
         let mut bytes = Bytes::new();
         let state = tokio::time::timeout(self.config.response_timeout, async {
-            if buffer {
+            if must_buffer {
                 bytes = read_body(mem::take(&mut body), self.config.max_response_bytes).await?;
                 body = bytes.clone().into();
                 // The body now has a length, and the server aborts a response that has both framings.
@@ -130,27 +130,31 @@ impl Exchange {
             }
             Ok::<_, Error>(self.state.lock().await)
         });
-        let late = "the response stream did not end, or Tx was not dropped, within response_timeout";
-        let mut state = state.await.map_err(|_| Mistake::NOT_STORED.not_stored(late))??;
+        let timed_out = "the response stream did not end, or Tx was not dropped, within response_timeout";
+        let mut state = state.await.map_err(|_| Mistake::NOT_STORED.not_stored(timed_out))??;
 
         if let State::Open(open) = &mut *state
             && self.store(open, &parts, &bytes).await?
             && let State::Open(open) = mem::take(&mut *state)
         {
-            let implicit = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
+            let commits_client_error = open.used && !succeeded && parts.extensions.get::<Commit>().is_none();
             commit(open, Arc::clone(&self.observer)).await?;
-            for message in [implicit.then_some(CLIENT_ERROR), detached.then_some(DETACHED)].into_iter().flatten() {
-                self.config.warn(self.route.as_ref(), Mistake::HANDLER, message);
+            if commits_client_error {
+                self.config.warn(self.route.as_ref(), Mistake::HANDLER, CLIENT_ERROR);
+            }
+            if task_holds_tx {
+                self.config.warn(self.route.as_ref(), Mistake::HANDLER, DETACHED);
             }
         }
         Ok(Response::from_parts(parts, body))
     }
 
     /// Returns true if the status, the options and any `Commit` or `Rollback` allow a commit.
-    fn is_final(&self, response: &Response) -> bool {
+    fn may_commit(&self, response: &Response) -> bool {
         let (status, extensions) = (response.status(), response.extensions());
         let effects = status::effects(status);
-        match if self.config.mode.is_some() { effects.transaction } else { effects.without_mode } {
+        let rule = if self.config.mode.is_some() { effects.transaction } else { effects.without_mode };
+        match rule {
             _ if extensions.get::<Rollback>().is_some() => false,
             _ if self.config.rollback_client_errors && status.is_client_error() => false,
             Final::Always => true,
@@ -168,9 +172,9 @@ impl Exchange {
         } else if open.retried {
             return Err(Mistake::ROUTE_SETUP.error(RETRIED));
         } else if succeeded && open.key.is_some() && !open.used {
-            self.report(Mistake::BYPASS, UNUSED)?;
+            self.report_unprotected(Mistake::BYPASS, UNUSED)?;
         } else if succeeded && open.key_ignored {
-            self.report(Mistake::SCOPE, IGNORED_KEY)?;
+            self.report_unprotected(Mistake::SCOPE, IGNORED_KEY)?;
         }
         let failed = |message| if succeeded { Err(Mistake::HANDLER.not_stored(message)) } else { Ok(false) };
         if open.panicked {
@@ -189,7 +193,7 @@ impl Exchange {
 
     /// Stores the response or its 410 marker. Without a key, only checks that the transaction is intact.
     async fn complete(&self, open: &mut Open, response: &response::Parts, body: &[u8]) -> Result<(), Error> {
-        let Some(key) = &open.key else { return open.transaction.verify_and_lower_fence().await };
+        let Some(key) = &open.key else { return open.transaction.verify_and_reset().await };
         // The header may merely be wrong, and be corrected on its way to the client, so this is no reason to roll back.
         if ends_early(response.status, &response.headers, body.len() as u64) {
             self.config.warn(self.route.as_ref(), Mistake::NOT_STORED, TRUNCATED);
@@ -198,7 +202,7 @@ impl Exchange {
             stored::completion(response, body)
         } else {
             if response.status.is_client_error() {
-                stored::check_status(open.transaction.intact()?, key, None, response.status.as_u16()).await?;
+                stored::check_status(open.transaction.require_intact()?, key, None, response.status.as_u16()).await?;
             }
             stored::marker(response.status.as_u16())
         };
@@ -206,7 +210,7 @@ impl Exchange {
     }
 
     /// Reports a successful request that its key has not protected.
-    fn report(&self, mistake: Mistake, message: &'static str) -> Result<(), Error> {
+    fn report_unprotected(&self, mistake: Mistake, message: &'static str) -> Result<(), Error> {
         match self.config.unused_transaction {
             UnusedTransaction::Error => return Err(mistake.error(message)),
             UnusedTransaction::Warn => self.config.warn(self.route.as_ref(), mistake, message),

@@ -235,7 +235,7 @@ async fn callers_connection_and_transaction_stay_usable() {
     transaction.commit().await.unwrap();
     assert_eq!(database.take_orders().await, ["before"]);
 
-    // The fence does not lift a restriction that the application has set.
+    // The crate does not reset a read-only default that the application has set.
     connection.execute("SET default_transaction_read_only = on").await.unwrap();
     assert!(once(&mut connection, key("k"), &(), async |tx| insert(tx, "row").await).await.is_err());
     assert!(insert(&mut connection, "row").await.is_err());

@@ -60,7 +60,7 @@ impl PartialEq for Secret {
 }
 
 impl Fingerprint {
-    pub(crate) async fn of(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
+    pub(crate) async fn new(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
         // A compressed body is compared as it was sent.
         let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
         let body = if bytes.len() <= MAX_INLINE_BYTES {
