@@ -1,4 +1,4 @@
-"""The commands of docs/backup.md restore a database in which an ordinary role has installed either edition."""
+"""The commands of docs/backup.md restore a database that has either edition."""
 
 import re
 from collections.abc import Callable
@@ -12,6 +12,9 @@ pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
 PREPARE = "Create the extension as its owner"
 ONE_ROLE = "If one role owns everything"
+SUPERUSER = "If a superuser owns the tables"
+PARALLEL = "Load the dump in parallel"
+ROW_SECURITY = "Row-level security on `account`"
 CREATE_DATABASE = "createdb -T template0 -O shop_owner restored"
 EXTENSION = "CREATE EXTENSION idempotency SCHEMA idempotency"
 SQL_EDITION = f"\\i '{ROOT}/sql/hosted/idempotency.sql'"
@@ -60,10 +63,10 @@ class Shop:
         code = 'sql -U "$1" -d "$2" -c "SET search_path = idempotency" -c "$3" || true'
         return self.sh.run(code, role, database, statement)
 
-    def create(self, edition: str) -> None:
+    def create(self, edition: str, owner: str = "shop_owner", contents: str = CONTENTS) -> None:
         self.run("createdb -T template0 -O shop_owner shop")
-        for statement in "CREATE SCHEMA idempotency", edition, CONTENTS:
-            assert "ERROR" not in self.query("shop_owner", statement, "shop")
+        for statement in "CREATE SCHEMA idempotency", edition, contents:
+            assert "ERROR" not in self.query(owner, statement, "shop")
         self.privileges = self.query("postgres", PRIVILEGES, "shop")
         self.follow("Back up")
 
@@ -97,7 +100,7 @@ def by_superuser(shop: Shop) -> None:
 
 
 def in_parallel(shop: Shop) -> None:
-    shop.follow(PREPARE, "Load the dump in parallel")
+    shop.follow(PREPARE, PARALLEL)
 
 
 def by_owner(shop: Shop) -> None:
@@ -120,6 +123,63 @@ def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
     restore(shop)
     shop.check()
     shop.follow("Finish the restore")
+
+
+def test_restore_of_a_superusers_extension(shop: Shop) -> None:
+    shop.create(EXTENSION, "postgres")
+    shop.follow(SUPERUSER)
+    assert shop.run(commands("Finish the restore").replace("shop_owner", "postgres")).endswith("(0 rows)")
+    shop.check("postgres")
+
+    [option] = re.findall(r"If a superuser owns the tables, omit `(.*?)`", prose("backup"))
+    shop.run(f"dropdb restored; {CREATE_DATABASE}\n{commands(PARALLEL).replace(option, '')}")
+    shop.check("postgres")
+
+
+def test_restore_in_parallel_without_accounts(shop: Shop) -> None:
+    """Only the records of accounts have foreign keys, so the other tables can be loaded in any order."""
+    contents = """SELECT grant_idempotency('webapp', 'use', '{*}'), accept_message('s', 'm'),
+                         begin_attempt('s', 'charge:v1', 'k', '{}')"""
+    shop.create(EXTENSION, contents=contents)
+    referenced = "SELECT DISTINCT confrelid::regclass FROM pg_constraint WHERE contype = 'f'"
+    assert shop.query("postgres", referenced, "shop") == "account"
+    shop.run(f"{commands(PREPARE)}\n{commands('Load the dump').replace('-1', '-j 8')}")
+    assert shop.query("webapp", "SELECT accept_message('s', 'm')") == "f"
+    for table in "idempotency_record", "idempotency_attempt_history", "idempotency_provider_secret":
+        assert shop.query("postgres", f"TABLE {table}") == shop.query("postgres", f"TABLE {table}", "shop") != ""
+
+
+def debit_as_tenant(shop: Shop, account: int, database: str = "restored") -> str:
+    """Debits an account in a session that belongs to the tenant of account 2."""
+    return shop.query("webapp", f"SET app.account_id = 2; SELECT debit_once({account}, '{database}', 1)", database)
+
+
+@pytest.mark.parametrize("owner", ["shop_owner", "postgres"])
+def test_restore_keeps_scope_setting(shop: Shop, owner: str) -> None:
+    advice = steps("permissions", ROW_SECURITY)[0]
+    shop.create(EXTENSION, owner, f"INSERT INTO account VALUES (1, 10), (2, 10); {advice}")
+    shop.follow(*([SUPERUSER] if owner == "postgres" else [PREPARE, "Load the dump"]))
+    for database in "shop", "restored":
+        assert "permission denied" in debit_as_tenant(shop, 1, database)
+        assert debit_as_tenant(shop, 2, database) == '{"balance": 9}'
+
+
+def test_restore_loses_row_security(shop: Shop) -> None:
+    """As the page warns, a tenant can debit another until the owner repeats both statements."""
+    assert "**A dump omits both statements below.**" in prose("permissions")
+    policy = steps("permissions", ROW_SECURITY)[-1]
+    contents = """INSERT INTO account VALUES (1, 10), (2, 10); GRANT SELECT, UPDATE ON account TO webapp;
+                  SELECT grant_idempotency('webapp', 'use', '{*}');"""
+    shop.create(EXTENSION, contents=contents + policy)
+    assert "is not present" in debit_as_tenant(shop, 1, "shop")
+    by_superuser(shop)
+    assert shop.run(commands("Finish the restore")).endswith("(0 rows)")
+    assert shop.query("postgres", "SELECT relrowsecurity FROM pg_class WHERE oid = 'account'::regclass") == "f"
+    assert debit_as_tenant(shop, 1) == '{"balance": 9}'
+
+    assert shop.query("shop_owner", policy) == ""
+    assert "is not present" in debit_as_tenant(shop, 1)
+    assert debit_as_tenant(shop, 2) == '{"balance": 9}'
 
 
 def test_restore_on_a_new_server(shop: Shop, start_server: Callable[..., None]) -> None:
