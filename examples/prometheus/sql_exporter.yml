@@ -9,16 +9,19 @@ jobs:
     connections:
       - '{{DATABASE_URL}}'
     queries:
-      # One row per column, because the exporter logs an error for each NULL value.
+      # One row per column, because the exporter logs an error for each NULL value. The view is empty both in a new
+      # database and for a role that lacks access to all scopes. Only the second is a failure, so it omits scraped_at.
       - name: idempotency_metrics
         help: The numeric columns of idempotency_metrics.
         labels: [operation, metric]
         values: [value]
         query: |
           SELECT m.operation, c.key AS metric, c.value::float8 AS value
-            FROM idempotency.idempotency_metrics AS m,
-                 jsonb_each(to_jsonb(m) || jsonb_build_object('scraped_at', extract(epoch FROM now()))) AS c
+            FROM idempotency.idempotency_metrics AS m, jsonb_each(to_jsonb(m)) AS c
            WHERE jsonb_typeof(c.value) = 'number'
+          UNION ALL
+          SELECT '', 'scraped_at', extract(epoch FROM now())
+           WHERE idempotency.idempotency_has_access('read')
 
       - name: idempotency_attention
         help: The age of the oldest entry of each kind in idempotency_attention.

@@ -66,7 +66,9 @@ def test_alerts_agree():
     assert thresholds == {name: last_comparison(rule) for name, rule, _, _ in prometheus if name != FAILED}
     assert thresholds == {name: grafana_threshold(rule) for name, rule in grafana.items()}
     assert {rule["for"] for rule in grafana.values()} == {"0s"} and GRAFANA["interval"] == "30s"
-    checklist = re.findall(r"'(Idempotency\w+)'.*?'(\w+)'.*?> ([\d.]+)", "".join(CHECKLIST), re.S)
+    assert f"'{FAILED}', '{SEVERITY[FAILED]}'" in CHECKLIST[0]
+    queries = "".join(CHECKLIST).replace(FAILED, "")
+    checklist = re.findall(r"'(Idempotency\w+)'.*?'(\w+)'.*?> ([\d.]+)", queries, re.S)
     assert {name: (severity, float(value)) for name, severity, value in checklist} == {
         name: (SEVERITY[name], value) for name, value in thresholds.items()
     }
@@ -232,7 +234,7 @@ def test_alerts_fire(sh, prometheus, name):
         pytest.skip("this server was built without XML support")
     edition = name.partition("/")[2]
     owner("CREATE SCHEMA idempotency", EDITIONS[edition], "REVOKE ALL ON SCHEMA public FROM PUBLIC")
-    owner("""SELECT configure_operation('charge:v1', '{"retention": "10 days"}')""", "CREATE ROLE monitor LOGIN")
+    owner("CREATE ROLE monitor LOGIN")
 
     # With access to only some scopes, the metrics are empty, and no query fails. The SQL edition has no such grants.
     if edition == "extension":
@@ -241,8 +243,13 @@ def test_alerts_fire(sh, prometheus, name):
         assert not prometheus("sql_idempotency_metrics")
     expect({(FAILED, "")})
 
-    # An application without a recovery job.
+    # A new database also has no metrics, but is healthy.
     owner("SELECT grant_idempotency('monitor', 'read', scopes => '{*}')")
+    assert read("TABLE idempotency_metrics") == []
+    expect(set(), CHECKLIST[:1])
+
+    # An application without a recovery job.
+    owner("""SELECT configure_operation('charge:v1', '{"retention": "10 days"}')""")
     expect(set(), CHECKLIST[:1])
 
     # The role cannot read the job's table. The exporter still serves the query's previous result.
@@ -271,6 +278,44 @@ def test_alerts_fire(sh, prometheus, name):
         "SELECT count(fail_attempt('shop', 'charge:v1', key, token)) FROM charges",
     )
     expect(alerts | {("IdempotencyAttemptsAccumulate", "charge:v1")})
+
+
+@pytest.mark.parametrize("name", [f"alerts_by_role/{edition}" for edition in EDITIONS])
+def test_alerts_by_role(sh, database, name):
+    """The page's query reports a healthy database only to a role that can see every scope."""
+
+    def run(*statements):
+        return sh.run('sql "${@/#/--command=}"', "SET search_path = idempotency", *statements)
+
+    def alerts():
+        """Returns each role's alerts or error."""
+        code = """for role in "${@:2}"; do echo "$role:" $(sql -U "$role" -c "$1" 2>&1 | cut -d '|' -f 1); done"""
+        return dict(re.findall(r"^(\w+): ?(.*)", sh.run(code, CHECKLIST[0], *roles), re.M))
+
+    edition = name.partition("/")[2]
+    full = {"reader": "'read', '{*}'", "jobs": "'operate', '{*}'"}
+    partial = {"tenant": "'read', '{ada}'", "by_setting": "'read', scope_setting => 'app.tenant_id'"}
+    if edition == "sql_edition":
+        partial = {}
+    grants = full | partial | {"webapp": "'use', '{*}'"}
+    roles = ["shop_owner", "stranger", *grants]
+    run(*(f"CREATE ROLE {role} LOGIN" for role in roles))
+    run(f'GRANT CREATE ON DATABASE "{sh.env["PGDATABASE"]}" TO shop_owner')
+    calls = (f"SELECT grant_idempotency('{role}', {arguments})" for role, arguments in grants.items())
+    run("SET ROLE shop_owner", "CREATE SCHEMA idempotency", EDITIONS[edition], *calls)
+
+    def expect(alert):
+        actual = alerts()
+        assert "permission denied" in actual.pop("stranger") and "permission denied" in actual.pop("webapp")
+        assert actual == dict.fromkeys(["shop_owner", *full], alert) | dict.fromkeys(partial, FAILED)
+
+    assert run("SELECT count(*) FROM idempotency_metrics") == "0"
+    expect("")
+    run(
+        "SELECT begin_attempt('ada', 'charge:v1', i::text, '{}') FROM generate_series(1, 12) AS i",
+        "UPDATE idempotency_record SET lease_until = now()",
+    )
+    expect("IdempotencyAttemptsAccumulate")
 
 
 def test_alerts_on_a_standby(sh, start_server):
