@@ -12,8 +12,8 @@ import psycopg
 from psycopg.types.json import Jsonb
 
 SCOPE = "shop-7"
-# The SQLSTATEs after which the same step is tried again; none is a lost connection.
-AGAIN = (None, "40001", "40P01", "55P03", "57P01", "57P02", "57P03")
+# The SQLSTATEs after which the same step is tried again; none, or PgBouncer's 08P01, is a lost connection.
+AGAIN = (None, "08P01", "40001", "40P01", "55P03", "57P01", "57P02", "57P03")
 
 
 class NothingDone(Exception):
