@@ -20,8 +20,8 @@ pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
     check(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
 }
 
-/// Applies the default limits to a message of `consume_once`, whose contract has no size setting.
-pub fn admit_message(json: Json<'_>) -> Result<()> {
+/// Applies the default limits to the `message` argument of `consume_once`, whose contract has no size setting.
+pub fn check_credit_body(json: Json<'_>) -> Result<()> {
     check("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
 }
 

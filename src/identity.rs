@@ -17,8 +17,8 @@ use std::io::Write;
 pub enum RecordTable {
     /// `request_result`: the debits of `debit_once` and `debit_request`.
     Debits,
-    /// `processed_message`: the messages that `consume_once` has credited to an account.
-    Messages,
+    /// `processed_message`: the credits of `consume_once`.
+    Credits,
     /// `accepted_message`: messages that a subscriber has accepted.
     Accepted,
     /// `idempotency_record`: the requests and attempts of application-defined operations.
@@ -31,7 +31,7 @@ pub enum Operation<'a> {
     /// `debit:v1`, performed by `debit_once` and `debit_request`.
     Debit,
     /// `consume:v1`, performed by `consume_once`.
-    Consume,
+    Credit,
     /// `accept:v1`, performed by `accept_message`, `accept_messages` and `consume_batch`.
     Accept,
     /// An operation that the application has named.
@@ -46,7 +46,7 @@ impl<'a> Operation<'a> {
         if !is_operation(text.bytes()) {
             return Err(Error::MalformedOperation);
         }
-        let built_in = [Operation::Debit, Operation::Consume, Operation::Accept];
+        let built_in = [Operation::Debit, Operation::Credit, Operation::Accept];
         Ok(built_in
             .into_iter()
             .find(|operation| operation.name().bytes() == text.bytes())
@@ -56,7 +56,7 @@ impl<'a> Operation<'a> {
     pub fn name(self) -> Text<'a> {
         match self {
             Operation::Debit => constant_text!("debit:v1"),
-            Operation::Consume => constant_text!("consume:v1"),
+            Operation::Credit => constant_text!("consume:v1"),
             Operation::Accept => constant_text!("accept:v1"),
             Operation::Named(name) => name,
         }
@@ -94,7 +94,7 @@ pub enum Identity<'a> {
         account_id: i64,
         request_key: Text<'a>,
     },
-    Message {
+    Credit {
         subscriber: Text<'a>,
         message_id: &'a [u8; 16],
     },
@@ -126,7 +126,7 @@ impl<'a> Identity<'a> {
     pub fn table(self) -> RecordTable {
         match self {
             Identity::Debit { .. } => RecordTable::Debits,
-            Identity::Message { .. } => RecordTable::Messages,
+            Identity::Credit { .. } => RecordTable::Credits,
             Identity::Accepted { .. } => RecordTable::Accepted,
             Identity::Request { .. } => RecordTable::Requests,
         }
@@ -135,7 +135,7 @@ impl<'a> Identity<'a> {
     pub fn operation(self) -> Operation<'a> {
         match self {
             Identity::Debit { .. } => Operation::Debit,
-            Identity::Message { .. } => Operation::Consume,
+            Identity::Credit { .. } => Operation::Credit,
             Identity::Accepted { .. } => Operation::Accept,
             Identity::Request { operation, .. } => Operation::Named(operation),
         }
@@ -156,7 +156,7 @@ impl<'a> Identity<'a> {
                 ],
                 count: 3,
             },
-            Identity::Message {
+            Identity::Credit {
                 subscriber,
                 message_id,
             } => KeyValues {
@@ -205,12 +205,12 @@ impl<'a> Identity<'a> {
                 Operation::Debit,
                 |bytes| bytes.extend_from_slice(request_key.bytes()),
             ),
-            Identity::Message {
+            Identity::Credit {
                 subscriber,
                 message_id,
             } => OwnedIdentity::build(
                 |bytes| bytes.extend_from_slice(subscriber.bytes()),
-                Operation::Consume,
+                Operation::Credit,
                 |bytes| write_uuid(message_id, bytes),
             ),
             Identity::Accepted {
@@ -285,8 +285,8 @@ pub fn scope_of_account(account_id: i64) -> Vec<u8> {
     account_id.to_string().into_bytes()
 }
 
-/// Parses a request key of `consume:v1` as a message ID. Fails with 22023 unless it is a UUID in the hyphenated form.
-pub fn message_of_key(request_key: Text<'_>) -> Result<[u8; 16]> {
+/// Parses a request key of `consume:v1` as a credit's ID. Fails with 22023 unless it is a UUID in the hyphenated form.
+pub fn parse_credit_key(request_key: Text<'_>) -> Result<[u8; 16]> {
     parse_uuid(request_key.bytes()).ok_or(Error::KeyOfCredit)
 }
 

@@ -103,7 +103,7 @@ mod tests {
 
     /// The signatures of all C functions that the library exports.
     const SIGNATURES: &[&[crate::pg::sql_function::Signature]] = &[
-        crate::account::consume::SIGNATURES,
+        crate::account::credit::SIGNATURES,
         crate::account::debit::SIGNATURES,
         crate::attempt::begin::SIGNATURES,
         crate::attempt::claim::SIGNATURES,

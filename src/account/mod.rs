@@ -7,7 +7,7 @@ use crate::once::visibility::missing;
 use crate::once::ROUNDS;
 use crate::store::Store;
 
-pub mod consume;
+pub mod credit;
 pub mod debit;
 
 fn positive(amount: Option<i64>) -> Option<i64> {

@@ -38,7 +38,7 @@ fn an_operation_is_a_name_and_a_version() {
 fn built_in_operations_are_parsed() {
     let parse = |name| Operation::parse(Some(text(name)));
     assert_eq!(parse("debit:v1"), Ok(Operation::Debit));
-    assert_eq!(parse("consume:v1"), Ok(Operation::Consume));
+    assert_eq!(parse("consume:v1"), Ok(Operation::Credit));
     assert_eq!(parse("accept:v1"), Ok(Operation::Accept));
     assert_eq!(parse("debit:v2"), Ok(Operation::Named(text("debit:v2"))));
     assert!(!Operation::Named(text("debit:v2")).is_built_in());
@@ -53,17 +53,17 @@ fn a_name_may_be_blank_but_not_empty() {
     assert!(check_scope("scope", Some(text(" "))).is_err());
 }
 
-const MESSAGE: [u8; 16] = [
+const CREDIT_ID: [u8; 16] = [
     0x12, 0x3e, 0x45, 0x67, 0xe8, 0x9b, 0x12, 0xd3, 0xa4, 0x56, 0x42, 0x66, 0x14, 0x17, 0x40, 0,
 ];
 
 #[test]
 fn an_identity_is_converted_to_text() {
-    let message = Identity::Message {
+    let credit = Identity::Credit {
         subscriber: text("mailer"),
-        message_id: &MESSAGE,
+        message_id: &CREDIT_ID,
     };
-    let identity = message.to_owned();
+    let identity = credit.to_owned();
     assert_eq!(identity.scope(), b"mailer");
     assert_eq!(identity.operation(), b"consume:v1");
     assert_eq!(
@@ -103,9 +103,9 @@ fn a_debit_scope_must_be_a_canonical_account_id() {
 }
 
 #[test]
-fn a_message_key_must_be_a_canonical_uuid() {
+fn a_credit_key_must_be_a_canonical_uuid() {
     let uuid = "123e4567-E89B-12d3-a456-426614174000";
-    assert_eq!(message_of_key(text(uuid)), Ok(MESSAGE));
+    assert_eq!(parse_credit_key(text(uuid)), Ok(CREDIT_ID));
     for bad in [
         "",
         "123e4567e89b12d3a456426614174000",
@@ -115,6 +115,6 @@ fn a_message_key_must_be_a_canonical_uuid() {
         "-23e4567-e89b-12d3-a456-4266141740000",
         "x23e4567-e89b-12d3-a456-426614174000",
     ] {
-        assert!(message_of_key(text(bad)).is_err(), "{bad}");
+        assert!(parse_credit_key(text(bad)).is_err(), "{bad}");
     }
 }

@@ -165,7 +165,7 @@ struct Erasure<'a> {
 }
 
 fn open_erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Erasure<'a>> {
-    // Accept a scope that consists only of whitespace, because version 0.1.0 stored messages under such subscribers.
+    // Accept a scope that consists only of whitespace, because version 0.1.0 stored credits under such subscribers.
     let scope = identity::check_name("scope", scope)?;
     Ok(Erasure {
         store: open_to_operate(call, Some(scope))?,
@@ -185,7 +185,7 @@ impl Erasure<'_> {
         let request_key = identity::check_request_key(request_key, MAX_KEY_BYTES)?;
         match operation {
             Operation::Debit => identity::account_of_scope(self.scope).map(drop)?,
-            Operation::Consume => identity::message_of_key(request_key).map(drop)?,
+            Operation::Credit => identity::parse_credit_key(request_key).map(drop)?,
             Operation::Accept | Operation::Named(_) => {}
         }
         Ok((operation.name(), request_key))

@@ -51,14 +51,14 @@ pub fn open_request_by<'a>(
     call.identify(passed(scope), passed(operation), passed(request_key));
     let scope = identity::check_name("scope", scope)?;
     let operation = Operation::parse(operation)?;
-    if operation != Operation::Consume {
-        // Reject a blank scope, except for `consume:v1`: version 0.1.0 stored messages under blank subscribers, and
+    if operation != Operation::Credit {
+        // Reject a blank scope, except for `consume:v1`: version 0.1.0 stored credits under blank subscribers, and
         // those must still be found.
         identity::check_scope("scope", Some(scope))?;
     }
     let table = match operation {
         Operation::Debit => RecordTable::Debits,
-        Operation::Consume => RecordTable::Messages,
+        Operation::Credit => RecordTable::Credits,
         Operation::Accept => RecordTable::Accepted,
         Operation::Named(_) => RecordTable::Requests,
     };
@@ -112,9 +112,9 @@ impl<'a> CheckedRequest<'a> {
                 account_id: identity::account_of_scope(self.scope)?,
                 request_key,
             }),
-            Operation::Consume => Ok(Identity::Message {
+            Operation::Credit => Ok(Identity::Credit {
                 subscriber: self.scope,
-                message_id: self.memory.uuid(identity::message_of_key(request_key)?),
+                message_id: self.memory.uuid(identity::parse_credit_key(request_key)?),
             }),
             Operation::Accept => Ok(Identity::Accepted {
                 subscriber: self.scope,

@@ -13,18 +13,18 @@ pub fn check_first_call(
     identity: Identity<'_>,
     incoming: &IncomingRequest<'_>,
 ) -> Result<()> {
-    if let (Identity::Message { subscriber, .. }, IncomingRequest::Credit { message, .. }) =
+    if let (Identity::Credit { subscriber, .. }, IncomingRequest::Credit { message, .. }) =
         (identity, incoming)
     {
         identity::check_scope("subscriber", Some(subscriber))?;
-        return message.map_or(Ok(()), body::admit_message);
+        return message.map_or(Ok(()), body::check_credit_body);
     }
     let Some(contract) = contract else {
         return Ok(());
     };
     let request_key = match identity {
         Identity::Debit { request_key, .. } => Some(request_key),
-        Identity::Message { .. } | Identity::Accepted { .. } => None,
+        Identity::Credit { .. } | Identity::Accepted { .. } => None,
         Identity::Request {
             operation,
             request_key,

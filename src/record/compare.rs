@@ -82,7 +82,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                 },
             ) => {
                 if kept_account != account_id {
-                    // The message belongs to another account, so do not reveal whether its amount or content differs.
+                    // The credit belongs to another account, so do not reveal whether its amount or content differs.
                     return Ok(Some(vec![Difference::column("account_id")]));
                 }
                 let mut found = Vec::new();

@@ -6,8 +6,8 @@
 mod accepted;
 mod attempt;
 mod compare;
+mod credit;
 mod debit;
-mod message;
 mod outcome;
 mod replay;
 mod request;
@@ -35,8 +35,8 @@ pub enum StoredRequest<'a> {
         request: Option<Json<'a>>,
         comparison: Option<Json<'a>>,
     },
-    /// A message of `consume_once`, which credits an account. `amount` and `message` can be `None`, because an
-    /// application can insert rows into `processed_message` directly and leave those columns NULL.
+    /// A credit of `consume_once`. `amount` and `message` can be `None`, because an application can insert rows
+    /// into `processed_message` directly and leave those columns NULL.
     Credit {
         account_id: i64,
         amount: Option<i64>,
@@ -109,7 +109,7 @@ impl RecordResult<'_> {
         completed_at: None,
     };
 
-    /// The result of a message record: completed, without a response. The message tables have no result columns, so an
+    /// The result of a credit or a message: completed, without a response. Their tables have no result columns, so an
     /// existing row implies this result.
     pub const PRESENT: RecordResult<'static> = RecordResult {
         state: RecordState::Completed,
@@ -122,7 +122,7 @@ impl RecordResult<'_> {
 pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
     match table {
         RecordTable::Debits => debit::read(row),
-        RecordTable::Messages => message::read(row),
+        RecordTable::Credits => credit::read(row),
         RecordTable::Accepted => accepted::read(row),
         RecordTable::Requests => request::read(row),
     }
@@ -132,7 +132,7 @@ pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
 pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::request_columns(request),
-        RecordTable::Messages => message::request_columns(request),
+        RecordTable::Credits => credit::request_columns(request),
         RecordTable::Accepted => accepted::request_columns(request),
         RecordTable::Requests => request::request_columns(request),
     }
@@ -142,8 +142,8 @@ pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> R
 pub fn result_columns<'a>(table: RecordTable, result: &RecordResult<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::result_columns(result),
-        // The message tables have no result columns: the existence of the row is the result.
-        RecordTable::Messages | RecordTable::Accepted => Row::new(),
+        // These tables have no result columns: the existence of the row is the result.
+        RecordTable::Credits | RecordTable::Accepted => Row::new(),
         RecordTable::Requests => request::result_columns(result),
     }
 }

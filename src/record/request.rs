@@ -103,7 +103,7 @@ pub enum IncomingRequest<'a> {
         identity: [&'a [u8]; 3],
         contract: Option<Rc<Contract>>,
     },
-    /// A message of `consume_once`, which credits an account.
+    /// A credit of `consume_once`.
     Credit {
         account_id: i64,
         amount: i64,

@@ -94,7 +94,7 @@ mod tests {
                 amount,
                 message: None,
             };
-            stored(RecordTable::Messages, &request, &RecordResult::PENDING).state
+            stored(RecordTable::Credits, &request, &RecordResult::PENDING).state
         };
         assert_eq!(message(Some(5)), RecordState::Completed);
         assert_eq!(
@@ -149,7 +149,7 @@ mod tests {
     fn a_malformed_row_is_not_decoded() {
         for table in [
             RecordTable::Debits,
-            RecordTable::Messages,
+            RecordTable::Credits,
             RecordTable::Accepted,
             RecordTable::Requests,
         ] {

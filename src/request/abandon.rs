@@ -56,8 +56,8 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     if unfinished::is_busy() && unfinished::is_open(&call.identity.to_owned()).is_some() {
         return Err(Error::HeldByCaller);
     }
-    if checked.operation == Operation::Consume {
-        return abandon_message(checked, &call);
+    if checked.operation == Operation::Credit {
+        return abandon_credit(checked, &call);
     }
     const ABANDONED: RecordResult<'static> = RecordResult {
         state: RecordState::Abandoned,
@@ -89,10 +89,10 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     }
 }
 
-/// Handles `abandon_request` for a message of `consume_once`: waits for any delivery in progress, and returns the
-/// outcome of the message's record. Fails with 22023 if there is no record. Such a message cannot be marked as
-/// abandoned, because a row of `processed_message` needs an account ID, which only a delivery provides.
-fn abandon_message<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Result<Outcome<'a>> {
+/// Handles `abandon_request` for a credit: waits for any `consume_once` in progress, and returns the outcome of the
+/// credit's record. Fails with 22023 if there is no record. A credit cannot be marked as abandoned, because a row of
+/// `processed_message` needs an account ID, which only `consume_once` provides.
+fn abandon_credit<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let mut found = store.find(call.identity)?;
     if found.is_none() {

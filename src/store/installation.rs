@@ -31,7 +31,7 @@ const TABLES: [ExtensionTable; 11] = [
     ExtensionTable::Contracts,
     ExtensionTable::Account,
     ExtensionTable::Records(RecordTable::Debits),
-    ExtensionTable::Records(RecordTable::Messages),
+    ExtensionTable::Records(RecordTable::Credits),
     ExtensionTable::Records(RecordTable::Accepted),
     ExtensionTable::Records(RecordTable::Requests),
     ExtensionTable::History,
@@ -51,7 +51,7 @@ impl ExtensionTable {
             ExtensionTable::Contracts => 1,
             ExtensionTable::Account => 2,
             ExtensionTable::Records(RecordTable::Debits) => 3,
-            ExtensionTable::Records(RecordTable::Messages) => 4,
+            ExtensionTable::Records(RecordTable::Credits) => 4,
             ExtensionTable::Records(RecordTable::Accepted) => 5,
             ExtensionTable::Records(RecordTable::Requests) => 6,
             ExtensionTable::History => 7,
@@ -242,7 +242,7 @@ impl Installation {
     }
 
     pub fn record_table(&self, table: RecordTable) -> Result<TableRef> {
-        if self.is_cluster_worker && matches!(table, RecordTable::Debits | RecordTable::Messages) {
+        if self.is_cluster_worker && matches!(table, RecordTable::Debits | RecordTable::Credits) {
             self.shared_table(ExtensionTable::Account)?;
         }
         self.shared_table(ExtensionTable::Records(table))

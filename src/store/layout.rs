@@ -66,8 +66,8 @@ static DEBITS: Layout = Layout {
 };
 
 /// The records of `consume_once`, keyed by subscriber and message ID.
-static MESSAGES: Layout = Layout {
-    table: RecordTable::Messages,
+static CREDITS: Layout = Layout {
+    table: RecordTable::Credits,
     name: "processed_message",
     primary_key: "processed_message_pkey",
     account_key: Some("processed_message_account_id_fkey"),
@@ -159,13 +159,13 @@ static REQUESTS: Layout = Layout {
 };
 
 /// The layouts of all four record tables.
-pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &MESSAGES, &ACCEPTED, &REQUESTS];
+pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &ACCEPTED, &REQUESTS];
 
 /// Returns the layout of a record table.
 pub fn of(table: RecordTable) -> &'static Layout {
     match table {
         RecordTable::Debits => &DEBITS,
-        RecordTable::Messages => &MESSAGES,
+        RecordTable::Credits => &CREDITS,
         RecordTable::Accepted => &ACCEPTED,
         RecordTable::Requests => &REQUESTS,
     }

@@ -174,7 +174,7 @@ impl TableStates {
         let [debits, credits, messages, requests] = &self.records;
         match table {
             RecordTable::Debits => debits,
-            RecordTable::Messages => credits,
+            RecordTable::Credits => credits,
             RecordTable::Accepted => messages,
             RecordTable::Requests => requests,
         }

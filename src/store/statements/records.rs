@@ -10,7 +10,7 @@ pub const FIND_DEBIT: Constant = (
     &[Bigint, Text, Text],
 );
 
-pub const FIND_CONSUMED: Constant = (
+pub const FIND_CREDIT: Constant = (
     "SELECT account_id, amount, message, processed_at, {xmin} FROM {schema}.processed_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
     &[Text, Uuid],
@@ -38,7 +38,7 @@ pub const RESERVE_DEBIT: Constant = (
     &[Bigint, Text, Text, Json, Json],
 );
 
-pub const RESERVE_CONSUMED: Constant = (
+pub const RESERVE_CREDIT: Constant = (
     "INSERT INTO {schema}.processed_message (subscriber, message_id, account_id, amount, message)
      VALUES ($1, $2, $3, $4, $5)
      ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING processed_at",

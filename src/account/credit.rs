@@ -1,4 +1,4 @@
-//! `consume_once`: credits a message's amount to an account, at most once per subscriber and message ID.
+//! `consume_once`: adds an amount to an account's balance, at most once per subscriber and message ID.
 
 use crate::account::{move_balance, positive};
 use crate::balance::Direction;
@@ -23,7 +23,7 @@ sql_functions! {
 /// 3. Run the effect, which updates the balance. The record stores no response, so it is never written again.
 ///
 /// Fails like `debit_once`, but with 22003 if the balance would overflow, in place of P0001. An ID that was used with
-/// another account, amount or message raises 22023.
+/// another account, amount or `message` raises 22023.
 fn consume_once<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -34,17 +34,17 @@ fn consume_once<'a>(
 ) -> Result<Datum> {
     call.identify(
         subscriber.map_or(Value::Null, Value::Text),
-        Value::Text(Operation::Consume.name()),
+        Value::Text(Operation::Credit.name()),
         message_id.map_or(Value::Null, Value::Uuid),
     );
-    let checked = check_consumption(subscriber, message_id, account_id, amount)?;
+    let checked = check_credit(subscriber, message_id, account_id, amount)?;
     let (account_id, amount) = (checked.account_id, checked.amount);
-    let store = permission::enter(call, RecordTable::Messages, || {
+    let store = permission::enter(call, RecordTable::Credits, || {
         identity::scope_of_account(account_id)
     })?;
-    let contract = permission::contract_of(call, &store, Operation::Consume)?;
-    let consumption = KeyedCall {
-        identity: Identity::Message {
+    let contract = permission::contract_of(call, &store, Operation::Credit)?;
+    let credit = KeyedCall {
+        identity: Identity::Credit {
             subscriber: checked.subscriber,
             message_id: checked.message_id,
         },
@@ -57,7 +57,7 @@ fn consume_once<'a>(
         contract: None,
         deadline: arguments::deadline_for(&contract, None)?,
     };
-    let once = once(&store, &consumption, &CreditEffect { account_id, amount })?;
+    let once = once(&store, &credit, &CreditEffect { account_id, amount })?;
     Ok(call.value(match once {
         OnceResult::Performed { returned, .. } => Value::Bigint(returned),
         OnceResult::Replayed(_) => Value::Null,
@@ -65,22 +65,22 @@ fn consume_once<'a>(
 }
 
 /// The validated arguments of `consume_once`.
-pub struct ConsumeArguments<'a> {
+pub struct CreditArguments<'a> {
     pub subscriber: Text<'a>,
     pub message_id: &'a [u8; 16],
     pub account_id: i64,
     pub amount: i64,
 }
 
-pub fn check_consumption<'a>(
+pub fn check_credit<'a>(
     subscriber: Option<Text<'a>>,
     message_id: Option<&'a [u8; 16]>,
     account_id: Option<i64>,
     amount: Option<i64>,
-) -> Result<ConsumeArguments<'a>> {
-    Ok(ConsumeArguments {
-        // A blank subscriber is rejected later, and only if the message has no record. Version 0.1.0 accepted blank
-        // subscribers, and redeliveries of their messages must still be recognized.
+) -> Result<CreditArguments<'a>> {
+    Ok(CreditArguments {
+        // A blank subscriber is rejected later, and only if the credit has no record. Version 0.1.0 accepted blank
+        // subscribers, and redeliveries of their credits must still be recognized.
         subscriber: identity::check_name("subscriber", subscriber)?,
         message_id: identity::require("message_id", message_id)?,
         account_id: identity::require("account_id", account_id)?,
@@ -104,7 +104,7 @@ impl<'a> Effect<'a> for CreditEffect {
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, i64)> {
         let (account_id, amount) = (self.account_id, self.amount);
         let direction = Direction::Credit;
-        let balance = move_balance(store, RecordTable::Messages, account_id, amount, direction)?;
+        let balance = move_balance(store, RecordTable::Credits, account_id, amount, direction)?;
         Ok((Some(RecordResult::PRESENT), balance))
     }
 }

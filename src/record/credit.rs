@@ -1,7 +1,7 @@
 //! Converts between records and rows of `processed_message` (columns `account_id`, `amount`, `message`,
 //! `processed_at`).
 //!
-//! The table has no pending state: a row means that the message was applied. Valid amounts are positive, so an amount
+//! The table has no pending state: a row means that the credit was applied. Valid amounts are positive, so an amount
 //! of zero marks a tombstone.
 
 use crate::record::state::RecordState;
