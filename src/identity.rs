@@ -20,7 +20,7 @@ pub enum RecordTable {
     /// `processed_message`: the credits of `consume_once`.
     Credits,
     /// `accepted_message`: messages that a subscriber has accepted.
-    Accepted,
+    Messages,
     /// `idempotency_record`: the requests and attempts of application-defined operations.
     Requests,
 }
@@ -33,7 +33,7 @@ pub enum Operation<'a> {
     /// `consume:v1`, performed by `consume_once`.
     Credit,
     /// `accept:v1`, performed by `accept_message`, `accept_messages` and `consume_batch`.
-    Accept,
+    Message,
     /// An operation that the application has named.
     Named(Text<'a>),
 }
@@ -46,7 +46,7 @@ impl<'a> Operation<'a> {
         if !is_operation(text.bytes()) {
             return Err(Error::MalformedOperation);
         }
-        let built_in = [Operation::Debit, Operation::Credit, Operation::Accept];
+        let built_in = [Operation::Debit, Operation::Credit, Operation::Message];
         Ok(built_in
             .into_iter()
             .find(|operation| operation.name().bytes() == text.bytes())
@@ -57,7 +57,7 @@ impl<'a> Operation<'a> {
         match self {
             Operation::Debit => constant_text!("debit:v1"),
             Operation::Credit => constant_text!("consume:v1"),
-            Operation::Accept => constant_text!("accept:v1"),
+            Operation::Message => constant_text!("accept:v1"),
             Operation::Named(name) => name,
         }
     }
@@ -98,7 +98,7 @@ pub enum Identity<'a> {
         subscriber: Text<'a>,
         message_id: &'a [u8; 16],
     },
-    Accepted {
+    Message {
         subscriber: Text<'a>,
         message_id: Text<'a>,
     },
@@ -127,7 +127,7 @@ impl<'a> Identity<'a> {
         match self {
             Identity::Debit { .. } => RecordTable::Debits,
             Identity::Credit { .. } => RecordTable::Credits,
-            Identity::Accepted { .. } => RecordTable::Accepted,
+            Identity::Message { .. } => RecordTable::Messages,
             Identity::Request { .. } => RecordTable::Requests,
         }
     }
@@ -136,7 +136,7 @@ impl<'a> Identity<'a> {
         match self {
             Identity::Debit { .. } => Operation::Debit,
             Identity::Credit { .. } => Operation::Credit,
-            Identity::Accepted { .. } => Operation::Accept,
+            Identity::Message { .. } => Operation::Message,
             Identity::Request { operation, .. } => Operation::Named(operation),
         }
     }
@@ -167,7 +167,7 @@ impl<'a> Identity<'a> {
                 ],
                 count: 2,
             },
-            Identity::Accepted {
+            Identity::Message {
                 subscriber,
                 message_id,
             } => KeyValues {
@@ -213,12 +213,12 @@ impl<'a> Identity<'a> {
                 Operation::Credit,
                 |bytes| write_uuid(message_id, bytes),
             ),
-            Identity::Accepted {
+            Identity::Message {
                 subscriber,
                 message_id,
             } => OwnedIdentity::build(
                 |bytes| bytes.extend_from_slice(subscriber.bytes()),
-                Operation::Accept,
+                Operation::Message,
                 |bytes| bytes.extend_from_slice(message_id.bytes()),
             ),
             Identity::Request {

@@ -39,7 +39,7 @@ fn built_in_operations_are_parsed() {
     let parse = |name| Operation::parse(Some(text(name)));
     assert_eq!(parse("debit:v1"), Ok(Operation::Debit));
     assert_eq!(parse("consume:v1"), Ok(Operation::Credit));
-    assert_eq!(parse("accept:v1"), Ok(Operation::Accept));
+    assert_eq!(parse("accept:v1"), Ok(Operation::Message));
     assert_eq!(parse("debit:v2"), Ok(Operation::Named(text("debit:v2"))));
     assert!(!Operation::Named(text("debit:v2")).is_built_in());
     assert!(Operation::Debit.is_built_in());

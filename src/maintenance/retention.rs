@@ -186,7 +186,7 @@ impl Erasure<'_> {
         match operation {
             Operation::Debit => identity::account_of_scope(self.scope).map(drop)?,
             Operation::Credit => identity::parse_credit_key(request_key).map(drop)?,
-            Operation::Accept | Operation::Named(_) => {}
+            Operation::Message | Operation::Named(_) => {}
         }
         Ok((operation.name(), request_key))
     }

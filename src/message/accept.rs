@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::identity::{Identity, Operation};
-use crate::message::batch::{self, Acceptance, MessageBatch};
+use crate::message::batch::{self, CheckedMessage, MessageBatch};
 use crate::message::decide::{decide_many, Decided, MessageDecision};
 use crate::once::{arguments, count, once, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
@@ -25,9 +25,9 @@ fn accept_message<'a>(
     message: Option<Json<'a>>,
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
-    let Acceptance { inbox, message_id } = batch::open_acceptance(call, subscriber, message_id)?;
-    let acceptance = KeyedCall {
-        identity: Identity::Accepted {
+    let CheckedMessage { inbox, message_id } = batch::open_message(call, subscriber, message_id)?;
+    let keyed_call = KeyedCall {
+        identity: Identity::Message {
             subscriber: inbox.subscriber,
             message_id,
         },
@@ -36,7 +36,7 @@ fn accept_message<'a>(
         contract: Some(Rc::clone(&inbox.contract)),
         deadline: arguments::deadline_for(&inbox.contract, wait_timeout)?,
     };
-    let once = once(&inbox.store, &acceptance, &AcceptEffect)?;
+    let once = once(&inbox.store, &keyed_call, &AcceptEffect)?;
     Ok(call.value(Value::Bool(matches!(once, OnceResult::Performed { .. }))))
 }
 
@@ -91,6 +91,6 @@ pub fn accept_batch<'a>(
     let new = decisions
         .iter()
         .filter(|&&decision| decision == MessageDecision::Accepted);
-    new.for_each(|_| count::performed(Operation::Accept, RecordState::Completed));
+    new.for_each(|_| count::performed(Operation::Message, RecordState::Completed));
     Ok(decisions)
 }

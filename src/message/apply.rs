@@ -153,7 +153,7 @@ fn perform<'a>(
                     .map(Some)
                     .chain(core::iter::repeat(None));
                 for (&n, response) in indexes[range].iter().zip(responses) {
-                    count::performed(Operation::Accept, RecordState::Completed);
+                    count::performed(Operation::Message, RecordState::Completed);
                     outcomes[n] = MessageOutcome::Applied(response);
                 }
                 search.record_success();
@@ -256,7 +256,7 @@ fn run_range<'a>(
         EffectSignature::One => {
             let each = messages.iter().enumerate().map(|(n, delivery)| {
                 offset.set(Some(n));
-                let identity = Identity::Accepted {
+                let identity = Identity::Message {
                     subscriber,
                     message_id: delivery.id(),
                 };

@@ -20,7 +20,7 @@ pub struct Inbox<'a> {
 }
 
 /// The validated subscriber and message ID of an `accept_message` call.
-pub struct Acceptance<'a> {
+pub struct CheckedMessage<'a> {
     pub inbox: Inbox<'a>,
     pub message_id: Text<'a>,
 }
@@ -49,8 +49,8 @@ pub struct MessageBatch<'a> {
 
 /// Checks the caller's grants, with the subscriber as the scope, and opens the store for `accepted_message`.
 fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
-    let store = enter(call, RecordTable::Accepted, || subscriber.bytes().to_vec())?;
-    let contract = contract_of(call, &store, Operation::Accept)?;
+    let store = enter(call, RecordTable::Messages, || subscriber.bytes().to_vec())?;
+    let contract = contract_of(call, &store, Operation::Message)?;
     Ok(Inbox {
         store,
         contract,
@@ -58,19 +58,19 @@ fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox
     })
 }
 
-pub fn open_acceptance<'a>(
+pub fn open_message<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
     message_id: Option<Text<'a>>,
-) -> Result<Acceptance<'a>> {
+) -> Result<CheckedMessage<'a>> {
     call.identify(
         subscriber.map_or(Value::Null, Value::Text),
-        Value::Text(Operation::Accept.name()),
+        Value::Text(Operation::Message.name()),
         message_id.map_or(Value::Null, Value::Text),
     );
     let subscriber = identity::check_scope("subscriber", subscriber)?;
     let message_id = identity::check_name("message_id", message_id)?;
-    Ok(Acceptance {
+    Ok(CheckedMessage {
         inbox: open_inbox(call, subscriber)?,
         message_id,
     })
@@ -132,7 +132,7 @@ pub fn incoming<'a>(
         contract: Rc::clone(contract),
         identity: [
             subscriber.bytes(),
-            Operation::Accept.name().bytes(),
+            Operation::Message.name().bytes(),
             message_id.bytes(),
         ],
     }

@@ -61,7 +61,7 @@ pub fn decide_many<'a>(
     deadline: Deadline,
 ) -> Result<Decided> {
     let reserved = reserve_batch(store, batch, deadline)?;
-    wait_until_durable(store, Operation::Accept, deadline, Durability::Session)?;
+    wait_until_durable(store, Operation::Message, deadline, Durability::Session)?;
     Ok(Decided {
         decisions: classify(batch, &reserved, store.now())?,
         first: reserved.first,
@@ -102,7 +102,7 @@ fn classify<'a>(
         if is_inserted[n] {
             return Ok(MessageDecision::Accepted);
         }
-        let identity = Identity::Accepted {
+        let identity = Identity::Message {
             subscriber,
             message_id: delivery.id(),
         };
@@ -114,7 +114,7 @@ fn classify<'a>(
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
             // This message is too large or too deep to have been stored, so it cannot equal the accepted message.
             ReplayVerdict::Incomparable(error) if error.reason() == Some(INVALID_ARGUMENT) => {
-                count::mismatched(Operation::Accept);
+                count::mismatched(Operation::Message);
                 Ok(MessageDecision::Mismatch)
             }
             ReplayVerdict::Mismatch(_) => Ok(MessageDecision::Mismatch),

@@ -59,7 +59,7 @@ pub fn open_request_by<'a>(
     let table = match operation {
         Operation::Debit => RecordTable::Debits,
         Operation::Credit => RecordTable::Credits,
-        Operation::Accept => RecordTable::Accepted,
+        Operation::Message => RecordTable::Messages,
         Operation::Named(_) => RecordTable::Requests,
     };
     let store = enter_by(call, table, access, || scope.bytes().to_vec())?;
@@ -116,7 +116,7 @@ impl<'a> CheckedRequest<'a> {
                 subscriber: self.scope,
                 message_id: self.memory.uuid(identity::parse_credit_key(request_key)?),
             }),
-            Operation::Accept => Ok(Identity::Accepted {
+            Operation::Message => Ok(Identity::Message {
                 subscriber: self.scope,
                 message_id: request_key,
             }),

@@ -24,7 +24,7 @@ pub fn check_first_call(
     };
     let request_key = match identity {
         Identity::Debit { request_key, .. } => Some(request_key),
-        Identity::Credit { .. } | Identity::Accepted { .. } => None,
+        Identity::Credit { .. } | Identity::Message { .. } => None,
         Identity::Request {
             operation,
             request_key,

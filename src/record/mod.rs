@@ -3,11 +3,11 @@
 //! Some tables have no state column, and encode "pending", "abandoned" or "gone" as special values in other columns.
 //! Each table's submodule hides that encoding from the rest of the Rust code.
 
-mod accepted;
 mod attempt;
 mod compare;
 mod credit;
 mod debit;
+mod message;
 mod outcome;
 mod replay;
 mod request;
@@ -123,7 +123,7 @@ pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
     match table {
         RecordTable::Debits => debit::read(row),
         RecordTable::Credits => credit::read(row),
-        RecordTable::Accepted => accepted::read(row),
+        RecordTable::Messages => message::read(row),
         RecordTable::Requests => request::read(row),
     }
 }
@@ -133,7 +133,7 @@ pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> R
     match table {
         RecordTable::Debits => debit::request_columns(request),
         RecordTable::Credits => credit::request_columns(request),
-        RecordTable::Accepted => accepted::request_columns(request),
+        RecordTable::Messages => message::request_columns(request),
         RecordTable::Requests => request::request_columns(request),
     }
 }
@@ -143,7 +143,7 @@ pub fn result_columns<'a>(table: RecordTable, result: &RecordResult<'a>) -> Row<
     match table {
         RecordTable::Debits => debit::result_columns(result),
         // These tables have no result columns: the existence of the row is the result.
-        RecordTable::Credits | RecordTable::Accepted => Row::new(),
+        RecordTable::Credits | RecordTable::Messages => Row::new(),
         RecordTable::Requests => request::result_columns(result),
     }
 }

@@ -104,7 +104,7 @@ mod tests {
         );
         assert_eq!(message(Some(0)), RecordState::Gone);
         let accepted = |request: &StoredRequest<'static>| {
-            let record = stored(RecordTable::Accepted, request, &RecordResult::PRESENT);
+            let record = stored(RecordTable::Messages, request, &RecordResult::PRESENT);
             (record.state, record.request)
         };
         for message in [None, response, Some(Json::null())] {
@@ -150,7 +150,7 @@ mod tests {
         for table in [
             RecordTable::Debits,
             RecordTable::Credits,
-            RecordTable::Accepted,
+            RecordTable::Messages,
             RecordTable::Requests,
         ] {
             assert_eq!(read(table, &[]), None);

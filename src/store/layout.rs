@@ -89,8 +89,8 @@ static CREDITS: Layout = Layout {
 };
 
 /// The records of `accept_message` and the batch functions, keyed by subscriber and message ID.
-static ACCEPTED: Layout = Layout {
-    table: RecordTable::Accepted,
+static MESSAGES: Layout = Layout {
+    table: RecordTable::Messages,
     name: "accepted_message",
     primary_key: "accepted_message_pkey",
     account_key: None,
@@ -159,14 +159,14 @@ static REQUESTS: Layout = Layout {
 };
 
 /// The layouts of all four record tables.
-pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &ACCEPTED, &REQUESTS];
+pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &MESSAGES, &REQUESTS];
 
 /// Returns the layout of a record table.
 pub fn of(table: RecordTable) -> &'static Layout {
     match table {
         RecordTable::Debits => &DEBITS,
         RecordTable::Credits => &CREDITS,
-        RecordTable::Accepted => &ACCEPTED,
+        RecordTable::Messages => &MESSAGES,
         RecordTable::Requests => &REQUESTS,
     }
 }

@@ -227,7 +227,7 @@ impl<'a> Store<'a> {
             RecordTable::Debits => Action::FinishDebit,
             RecordTable::Requests => Action::FinishRequest,
             // A message's record has no result columns.
-            RecordTable::Credits | RecordTable::Accepted => return Ok(()),
+            RecordTable::Credits | RecordTable::Messages => return Ok(()),
         };
         let result = record::result_columns(layout.table, result);
         let arguments = [identity.key().values(), &result].concat();

@@ -64,11 +64,11 @@ pub fn of(action: Action, schema: &str) -> Statement {
     let (text, parameters): Constant = match action {
         Action::Find(RecordTable::Debits) => records::FIND_DEBIT,
         Action::Find(RecordTable::Credits) => records::FIND_CREDIT,
-        Action::Find(RecordTable::Accepted) => records::FIND_ACCEPTED,
+        Action::Find(RecordTable::Messages) => records::FIND_MESSAGE,
         Action::Find(RecordTable::Requests) => records::FIND_REQUEST,
         Action::Reserve(RecordTable::Debits) => records::RESERVE_DEBIT,
         Action::Reserve(RecordTable::Credits) => records::RESERVE_CREDIT,
-        Action::Reserve(RecordTable::Accepted) => records::RESERVE_ACCEPTED,
+        Action::Reserve(RecordTable::Messages) => records::RESERVE_MESSAGE,
         Action::Reserve(RecordTable::Requests) => records::RESERVE_REQUEST,
         Action::FinishDebit => records::FINISH_DEBIT,
         Action::FinishRequest => records::FINISH_REQUEST,

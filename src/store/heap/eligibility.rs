@@ -29,7 +29,7 @@ use std::rc::Rc;
 /// the session prevents it.
 pub fn obstacle(table: RecordTable) -> Option<&'static str> {
     // A batch inserts messages without a lookup, so it would miss a deleted record that an older snapshot still sees.
-    let allows_xact_snapshot = table != RecordTable::Accepted;
+    let allows_xact_snapshot = table != RecordTable::Messages;
     let is_level_supported =
         transaction::is_read_committed() || allows_xact_snapshot && transaction::has_one_snapshot();
     if settings::table_access_is_spi() {
@@ -175,7 +175,7 @@ impl TableStates {
         match table {
             RecordTable::Debits => debits,
             RecordTable::Credits => credits,
-            RecordTable::Accepted => messages,
+            RecordTable::Messages => messages,
             RecordTable::Requests => requests,
         }
     }

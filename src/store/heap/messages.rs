@@ -18,11 +18,11 @@ impl<'a> HeapAccess<'a> {
         message_ids: &[Text<'a>],
     ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
         self.are_free.take();
-        let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::AccessShareLock) else {
+        let Some(open) = self.open_record(RecordTable::Messages, pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
         let key = |&message_id: &Text<'a>| {
-            let identity = Identity::Accepted {
+            let identity = Identity::Message {
                 subscriber,
                 message_id,
             };
@@ -64,7 +64,7 @@ impl<'a> HeapAccess<'a> {
         subscriber: Text<'a>,
         messages: impl Iterator<Item = NewMessage<'a>>,
     ) -> Direct<Vec<NewMessage<'a>>> {
-        let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
+        let Some(open) = self.open_record(RecordTable::Messages, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
         let insert = |message: &NewMessage<'a>| {
@@ -72,13 +72,13 @@ impl<'a> HeapAccess<'a> {
             unsafe { write::insert_nowait(&open, &row_of(&open, subscriber, message)).won }
         };
         let inserted = allocator::collect(messages.take_while(insert));
-        self.release(RecordTable::Accepted, open);
+        self.release(RecordTable::Messages, open);
         Direct::Done(inserted)
     }
 
     /// Inserts the records of several messages, and returns whether each was inserted.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Direct<Vec<bool>> {
-        let Some(open) = self.open_record(RecordTable::Accepted, pg_sys::RowExclusiveLock) else {
+        let Some(open) = self.open_record(RecordTable::Messages, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
         let mut results = allocator::with_capacity(new.messages.len());
@@ -99,7 +99,7 @@ impl<'a> HeapAccess<'a> {
                 break;
             }
         }
-        self.release(RecordTable::Accepted, open);
+        self.release(RecordTable::Messages, open);
         Direct::Done(results)
     }
 }
@@ -111,7 +111,7 @@ fn row_of<'a>(
     message: &NewMessage<'a>,
 ) -> Vec<(i16, Value<'a>)> {
     let record = NewRecord {
-        identity: Identity::Accepted {
+        identity: Identity::Message {
             subscriber,
             message_id: message.message_id,
         },

@@ -36,11 +36,11 @@ impl<'a> Store<'a> {
     pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
-        Ok(match self.wait_for(holder, Operation::Accept, deadline) {
+        Ok(match self.wait_for(holder, Operation::Message, deadline) {
             None => WaitResult::ForNobody,
             Some(true) => WaitResult::ForSomebody,
             Some(false) => {
-                Self::too_long(Operation::Accept);
+                Self::too_long(Operation::Message);
                 WaitResult::TooLong
             }
         })
@@ -66,7 +66,7 @@ impl<'a> Store<'a> {
             Value::Bigint(first),
         ];
         let moved = self.insert_until(
-            Operation::Accept,
+            Operation::Message,
             POSITIONS.name,
             POSITIONS.primary_key,
             deadline,

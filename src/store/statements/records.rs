@@ -16,7 +16,7 @@ pub const FIND_CREDIT: Constant = (
     &[Text, Uuid],
 );
 
-pub const FIND_ACCEPTED: Constant = (
+pub const FIND_MESSAGE: Constant = (
     "SELECT message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
     &[Text, Text],
@@ -45,7 +45,7 @@ pub const RESERVE_CREDIT: Constant = (
     &[Text, Uuid, Bigint, Bigint, Json],
 );
 
-pub const RESERVE_ACCEPTED: Constant = (
+pub const RESERVE_MESSAGE: Constant = (
     "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
      VALUES ($1, $2, $3, $4)
      ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING accepted_at",
