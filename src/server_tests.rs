@@ -108,7 +108,7 @@ mod tests {
         crate::attempt::begin::SIGNATURES,
         crate::attempt::claim::SIGNATURES,
         crate::attempt::find::SIGNATURES,
-        crate::attempt::owner::SIGNATURES,
+        crate::attempt::worker::SIGNATURES,
         crate::attempt::reconcile::SIGNATURES,
         crate::maintenance::contracts::SIGNATURES,
         crate::maintenance::distributed_views::SIGNATURES,

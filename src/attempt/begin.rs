@@ -120,7 +120,7 @@ fn begin_or_find<'a>(
                     attempts.wait_until_durable(&found)?;
                 }
                 count::verdict(call.identity, &found.record, &verdict, now);
-                return Ok(AttemptReport::to_non_owner(verdict.settle()?, &found, now));
+                return Ok(AttemptReport::for_observer(verdict.settle()?, &found, now));
             }
         }
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
@@ -130,7 +130,7 @@ fn begin_or_find<'a>(
             }
             BeginDecision::InProgress => Some(in_progress(&found, now)),
             _ if !is_current => Some(in_progress(&found, now)),
-            BeginDecision::AlreadyOwned(next) => {
+            BeginDecision::AlreadyHeld(next) => {
                 // The caller is retrying after a lost response. The commit that began the attempt may not be durable
                 // yet, and a synchronous commit of this transaction makes it so.
                 transaction::force_synchronous_commit();
@@ -140,7 +140,7 @@ fn begin_or_find<'a>(
                 change.details.provider_key = Some(key);
                 let changed = attempts.update(&found, &change)?;
                 let outcome = Outcome::acquired(found.record.created_at);
-                changed.map(|changed| AttemptReport::to_owner(outcome, &changed))
+                changed.map(|changed| AttemptReport::for_worker(outcome, &changed))
             }
             BeginDecision::TakenOver(next) => {
                 if attempts.require_unused(options.token, Some(&found))? {
@@ -296,12 +296,12 @@ impl<'a> AttemptStore<'_, 'a> {
         if let Some(token) = attempt.details.token {
             this_transaction::add_begun(self.identity.to_owned(), token);
         }
-        AttemptReport::to_owner(Outcome::acquired(attempt.record.created_at), attempt)
+        AttemptReport::for_worker(Outcome::acquired(attempt.record.created_at), attempt)
     }
 }
 
 fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
-    AttemptReport::to_non_owner(Outcome::of(&found.record), found, 0)
+    AttemptReport::for_observer(Outcome::of(&found.record), found, 0)
 }
 
 fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
@@ -309,5 +309,5 @@ fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
         state: ReportedState::InProgress,
         ..Outcome::acquired(found.record.created_at)
     };
-    AttemptReport::to_non_owner(outcome, found, now)
+    AttemptReport::for_observer(outcome, found, now)
 }

@@ -98,17 +98,17 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     }
 
     /// Reads the record, passes it to the closure `decide`, and carries out the returned [`Decision`]. Starts over if
-    /// another transaction changes the record first. Returns `None` if there is no record. `owner` is the caller's
+    /// another transaction changes the record first. Returns `None` if there is no record. `token` is the caller's
     /// fencing token, if it passed one; a call with an old token does not wait for concurrent writers.
     pub fn decide(
         &self,
-        owner: Option<FencingToken>,
+        token: Option<FencingToken>,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
     ) -> Result<Option<AttemptReport<'a>>> {
         for _ in 0..ROUNDS {
             let mut found = self.store.find_attempt(self.identity)?;
             let may_change = found.is_some_and(|found| {
-                found.record.is_open() && (owner.is_none() || owner == found.details.token)
+                found.record.is_open() && (token.is_none() || token == found.details.token)
             });
             // Wait before calling `decide`, which reads the clock, so that the wait does not shorten a new lease.
             if may_change
@@ -131,7 +131,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 }
                 Decision::Change(change, outcome) => {
                     if let Some(changed) = self.update(&found, &change)? {
-                        return Ok(Some(AttemptReport::to_owner(outcome, &changed)));
+                        return Ok(Some(AttemptReport::for_worker(outcome, &changed)));
                     }
                 }
             }
@@ -282,7 +282,7 @@ pub(super) fn replay_end<'a>(
     }
     if result::has_ended_as(checked, &found.record, result) {
         let outcome = Outcome::of(&found.record);
-        Ok(Decision::Report(AttemptReport::to_owner(outcome, found)))
+        Ok(Decision::Report(AttemptReport::for_worker(outcome, found)))
     } else {
         Err(Error::EndedDifferently)
     }

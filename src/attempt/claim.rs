@@ -148,7 +148,7 @@ fn take_over<'a>(
         let report = match attempts.decide_begin(&found, &contract, random::uuid(), until, now)? {
             BeginDecision::TakenOver(next) => attempts.take_over(&found, next)?,
             BeginDecision::Expired(next) => attempts.expire(&found, next)?,
-            BeginDecision::AlreadyOwned(_) | BeginDecision::InProgress | BeginDecision::Unknown => {
+            BeginDecision::AlreadyHeld(_) | BeginDecision::InProgress | BeginDecision::Unknown => {
                 None
             }
         };

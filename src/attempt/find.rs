@@ -61,7 +61,7 @@ fn find<'a>(
     };
     let now = checked.store.now();
     let outcome = result::found(attempts.identity, &found.record, now);
-    let mut report = AttemptReport::to_non_owner(outcome, &found, now);
+    let mut report = AttemptReport::for_observer(outcome, &found, now);
     report.details = found.details;
     if let StoredRequest::Body { request, .. } = found.record.request {
         report.request = request.filter(|_| sees_request);

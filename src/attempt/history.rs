@@ -11,7 +11,7 @@ impl<'a> History<'a> {
         self.0.iter().filter(move |entry| entry.event == event)
     }
 
-    fn owners(&self) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
+    fn workers(&self) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
         let acquires = [AttemptEvent::Begun, AttemptEvent::TakenOver];
         self.0
             .iter()
@@ -45,8 +45,8 @@ impl<'a> History<'a> {
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
         // If the record was restored from a backup but the history was not, the history can list more runs than the
         // record's attempt number implies.
-        let owners = self.owners().filter(is_later).count().max(expected);
-        self.events(AttemptEvent::Released).filter(is_later).count() >= owners
+        let workers = self.workers().filter(is_later).count().max(expected);
+        self.events(AttemptEvent::Released).filter(is_later).count() >= workers
     }
 
     /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
@@ -61,8 +61,8 @@ impl<'a> History<'a> {
         self.is_unsettled(number.saturating_sub(1))
     }
 
-    pub fn last_owner(&self) -> Option<FencingToken> {
-        self.owners().next_back()?.token
+    pub fn last_worker(&self) -> Option<FencingToken> {
+        self.workers().next_back()?.token
     }
 
     pub fn last_event_at(&self) -> Option<i64> {
@@ -97,15 +97,15 @@ mod tests {
     }
 
     #[test]
-    fn the_last_owner_is_the_latest_to_acquire_the_attempt() {
-        assert_eq!(history(&[]).last_owner(), None);
-        assert_eq!(history(&[Begun, Released]).last_owner(), Some([1; 16]));
+    fn the_last_worker_is_the_latest_to_acquire_the_attempt() {
+        assert_eq!(history(&[]).last_worker(), None);
+        assert_eq!(history(&[Begun, Released]).last_worker(), Some([1; 16]));
         let taken_over = history(&[Begun, TakenOver, Released]);
-        assert_eq!(taken_over.last_owner(), Some([2; 16]));
+        assert_eq!(taken_over.last_worker(), Some([2; 16]));
     }
 
     #[test]
-    fn the_current_owner_does_not_count_as_an_earlier_run() {
+    fn the_current_worker_does_not_count_as_an_earlier_run() {
         assert!(!history(&[Begun]).has_unsettled_run_before(1, [1; 16]));
         assert!(!history(&[Begun, Released, TakenOver]).has_unsettled_run_before(2, [3; 16]));
         assert!(history(&[Begun, TakenOver]).has_unsettled_run_before(2, [2; 16]));

@@ -73,7 +73,7 @@ pub(super) struct AttemptReport<'a> {
 
 impl<'a> AttemptReport<'a> {
     /// Builds the full report, for a caller that holds the current fencing token or has just acquired the attempt.
-    pub fn to_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>) -> Self {
+    pub fn for_worker(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>) -> Self {
         AttemptReport {
             outcome,
             details: attempt.details,
@@ -87,9 +87,9 @@ impl<'a> AttemptReport<'a> {
         }
     }
 
-    /// Builds the report for a caller that does not own the attempt. It omits the token, recovery data and provider
+    /// Builds the report for a caller that is not the attempt's worker. It omits the token, recovery data and provider
     /// key, which would let that caller act on the attempt. `now` is in microseconds since 2000-01-01 UTC.
-    pub fn to_non_owner(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>, now: i64) -> Self {
+    pub fn for_observer(outcome: Outcome<'a>, attempt: &AttemptRecord<'a>, now: i64) -> Self {
         let details = AttemptDetails {
             number: attempt.details.number,
             lease_until: attempt.details.lease_until,

@@ -34,7 +34,7 @@ pub(super) enum Transition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BeginDecision {
     /// The caller already holds the current token, so it is retrying after a lost response.
-    AlreadyOwned(AttemptState),
+    AlreadyHeld(AttemptState),
     TakenOver(AttemptState),
     /// The lease of another worker has not expired.
     InProgress,
@@ -148,7 +148,7 @@ impl AttemptState {
             return BeginDecision::Unknown;
         }
         if self.is_held_by(token) {
-            return BeginDecision::AlreadyOwned(self.until(until));
+            return BeginDecision::AlreadyHeld(self.until(until));
         }
         match Lease::at(self.lease_until, now) {
             Lease::Runs(_) => BeginDecision::InProgress,
@@ -233,7 +233,9 @@ impl AttemptState {
         now: i64,
     ) -> Result<Transition> {
         let is_unsettled = history.is_unsettled(self.number);
-        let token = self.token.or(history.last_owner().filter(|_| is_unsettled));
+        let token = self
+            .token
+            .or(history.last_worker().filter(|_| is_unsettled));
         if expected
             .is_some_and(|id| Some(id) != token && !history.is_current_entry(id, self.number))
         {

@@ -137,7 +137,7 @@ pub fn once<'a, E: Effect<'a>>(
             match result {
                 Some(result) if result != predicted => store.finish(call.identity, &result)?,
                 Some(_) => {}
-                None => store.forget(call.identity)?,
+                None => store.delete_reservation(call.identity)?,
             }
             unfinished::close_running();
             if let Some(result) = result {

@@ -161,7 +161,7 @@ impl RaisedError {
 }
 
 /// Clears the error stack after catching an error that will not be rethrown.
-pub fn forget_caught() {
+pub fn flush_error_state() {
     // SAFETY: no reference into the error stack is live.
     unsafe { pg_sys::FlushErrorState() };
 }

@@ -182,7 +182,7 @@ pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bo
         || match wait() {
             Ok(true) => Ok(()),
             Ok(false) => {
-                errors::forget_caught();
+                errors::flush_error_state();
                 Err(None)
             }
             Err(error) => Err(Some(error)),

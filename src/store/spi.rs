@@ -236,15 +236,15 @@ impl<'a> Store<'a> {
     }
 
     /// Deletes the record of a request that this call has reserved, which frees its key.
-    pub fn forget(&self, identity: Identity<'a>) -> Result<()> {
+    pub fn delete_reservation(&self, identity: Identity<'a>) -> Result<()> {
         let layout = layout::of(identity.table());
         if layout.table != RecordTable::Requests {
             return Err(Error::RecordMissing);
         }
         let key = identity.key();
-        let forgotten =
-            self.run_returning_created_at(Action::ForgetRequest, layout, key.values())?;
-        forgotten.map(drop).ok_or(Error::RecordMissing)
+        let deleted =
+            self.run_returning_created_at(Action::DeleteReservation, layout, key.values())?;
+        deleted.map(drop).ok_or(Error::RecordMissing)
     }
 
     pub(super) fn transition_by_sql(

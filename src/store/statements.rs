@@ -28,7 +28,7 @@ pub enum Action {
     FinishRequest,
     /// Stores a request's result, provided that its record is in the expected state.
     Transition,
-    ForgetRequest,
+    DeleteReservation,
     FindMessages,
     ReserveMessages,
     WithdrawMessages,
@@ -73,7 +73,7 @@ pub fn of(action: Action, schema: &str) -> Statement {
         Action::FinishDebit => records::FINISH_DEBIT,
         Action::FinishRequest => records::FINISH_REQUEST,
         Action::Transition => records::TRANSITION,
-        Action::ForgetRequest => records::FORGET_REQUEST,
+        Action::DeleteReservation => records::DELETE_RESERVATION,
         Action::FindMessages => messages::FIND_MANY,
         Action::ReserveMessages => messages::RESERVE_MANY,
         Action::WithdrawMessages => messages::WITHDRAW_MANY,

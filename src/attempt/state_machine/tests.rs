@@ -5,19 +5,19 @@ use crate::error::Error;
 use crate::record::AttemptEvent::{Begun, ReconciledRetry, Released, Retried, TakenOver};
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry, Lease, RecordState};
 
-const OWN: FencingToken = [1; 16];
+const TOKEN: FencingToken = [1; 16];
 
 const OTHER: FencingToken = [2; 16];
 
 /// The ID of the history entry of a verdict `retry`.
 const VERDICT: FencingToken = [9; 16];
 
-/// Builds an attempt that is held by the token `OWN`. In these tests the current time is 100.
+/// Builds an attempt that is held by the token `TOKEN`. In these tests the current time is 100.
 fn lease(state: RecordState, lease_until: Option<i64>) -> AttemptState {
     AttemptState {
         state,
         number: 1,
-        token: Some(OWN),
+        token: Some(TOKEN),
         lease_until,
     }
 }
@@ -51,7 +51,7 @@ fn an_attempt_is_taken_over_only_after_its_lease() {
     assert_eq!(begin(expired(), true), BeginDecision::TakenOver(next));
     assert_eq!(begin(expired(), false), BeginDecision::Expired(unknown()));
     assert_eq!(begin(unknown(), true), BeginDecision::Unknown);
-    let released = live().release(OWN);
+    let released = live().release(TOKEN);
     assert_eq!(
         released.map(|it| begin(it, true)),
         Ok(BeginDecision::TakenOver(next))
@@ -71,36 +71,36 @@ fn only_the_current_token_may_act() {
     }
     for lease in [live(), expired(), unknown()] {
         for state in [RecordState::Completed, RecordState::Refused] {
-            let step = lease.finish(OWN, state);
+            let step = lease.finish(TOKEN, state);
             assert!(matches!(step, Ok(Transition::Becomes(next, _)) if next.state == state));
         }
     }
     for lease in [live(), expired()] {
-        let again = BeginDecision::AlreadyOwned(AttemptState {
+        let again = BeginDecision::AlreadyHeld(AttemptState {
             lease_until: Some(200),
             ..lease
         });
         assert_eq!(
-            lease.begin(OWN, 200, false, &History::default(), 100),
+            lease.begin(TOKEN, 200, false, &History::default(), 100),
             again
         );
     }
 }
 
 #[test]
-fn the_owner_can_renew_checkpoint_and_finish() {
+fn the_worker_can_renew_checkpoint_and_finish() {
     let renewed = lease(RecordState::Pending, Some(200));
-    assert_eq!(live().renew(OWN, 200), Some(renewed));
-    assert_eq!(live().checkpoint(OWN, 200), Ok(renewed));
-    assert_eq!(unknown().checkpoint(OWN, 200), Ok(unknown()));
-    assert_eq!(live().mark_unknown(OWN, 100), Ok(unknown()));
-    assert_eq!(unknown().release(OWN), Err(Error::UnknownOutcome));
+    assert_eq!(live().renew(TOKEN, 200), Some(renewed));
+    assert_eq!(live().checkpoint(TOKEN, 200), Ok(renewed));
+    assert_eq!(unknown().checkpoint(TOKEN, 200), Ok(unknown()));
+    assert_eq!(live().mark_unknown(TOKEN, 100), Ok(unknown()));
+    assert_eq!(unknown().release(TOKEN), Err(Error::UnknownOutcome));
     for (state, event) in [
         (RecordState::Completed, AttemptEvent::Completed),
         (RecordState::Refused, AttemptEvent::Refused),
     ] {
         let ended = Transition::Becomes(lease(state, None), event);
-        assert_eq!(live().finish(OWN, state), Ok(ended));
+        assert_eq!(live().finish(TOKEN, state), Ok(ended));
     }
 }
 
@@ -108,7 +108,7 @@ fn the_owner_can_renew_checkpoint_and_finish() {
 fn an_ended_attempt_does_not_change() {
     for lease in ends() {
         assert_eq!(
-            lease.finish(OWN, RecordState::Completed),
+            lease.finish(TOKEN, RecordState::Completed),
             Ok(Transition::HasEnded)
         );
         let reconciled = lease.reconcile(
@@ -119,10 +119,10 @@ fn an_ended_attempt_does_not_change() {
             100,
         );
         assert_eq!(reconciled, Ok(Transition::HasEnded));
-        assert!(lease.checkpoint(OWN, 200).is_err());
-        assert!(lease.mark_unknown(OWN, 100).is_err());
-        assert!(lease.release(OWN).is_err());
-        assert_eq!(lease.renew(OWN, 200), None);
+        assert!(lease.checkpoint(TOKEN, 200).is_err());
+        assert!(lease.mark_unknown(TOKEN, 100).is_err());
+        assert!(lease.release(TOKEN).is_err());
+        assert_eq!(lease.renew(TOKEN, 200), None);
     }
 }
 
@@ -139,7 +139,7 @@ fn an_attempt_is_reconciled_only_after_its_lease() {
         matches!(step, Ok(Transition::Becomes(next, _)) if next.token.is_none())
     };
     assert!(reconcile(unknown(), None));
-    assert!(reconcile(unknown(), Some(OWN)));
+    assert!(reconcile(unknown(), Some(TOKEN)));
     assert!(reconcile(expired(), None));
     assert!(!reconcile(live(), None));
     let too_early = live().reconcile(
@@ -186,7 +186,7 @@ fn a_malformed_attempt_becomes_unknown() {
             matches!(begun, BeginDecision::Expired(next) if next.state == RecordState::Unknown)
         );
     }
-    for token in [OWN, OTHER, [0; 16]] {
+    for token in [TOKEN, OTHER, [0; 16]] {
         assert!(no_token.finish(token, RecordState::Completed).is_err());
     }
 }
@@ -209,7 +209,7 @@ fn history(events: &[AttemptEvent]) -> History<'static> {
 }
 
 #[test]
-fn a_released_attempt_depends_on_its_earlier_owners() {
+fn a_released_attempt_depends_on_its_earlier_workers() {
     for (events, number, is_unsettled, may_abandon) in [
         (&[Begun, Released][..], 1, false, true),
         (&[Begun, Released, TakenOver, Released], 2, false, true),
@@ -249,7 +249,7 @@ fn a_released_attempt_depends_on_its_earlier_owners() {
         );
         let retried = released.reconcile(
             ReconcileVerdict::Retry,
-            history.last_owner(),
+            history.last_worker(),
             false,
             &history,
             100,
@@ -283,7 +283,7 @@ fn the_verdict_retry_is_replaced_only_by_an_outcome_that_names_it() {
     };
     for verdict in [ReconcileVerdict::Completed, ReconcileVerdict::Refused] {
         assert!(accepts(verdict, Some(VERDICT)));
-        assert!(!accepts(verdict, None) && !accepts(verdict, Some(OWN)));
+        assert!(!accepts(verdict, None) && !accepts(verdict, Some(TOKEN)));
     }
     assert!(!accepts(ReconcileVerdict::Retry, Some(VERDICT)));
     assert!(!accepts(ReconcileVerdict::RetryWithNewKey, Some(VERDICT)));
@@ -315,7 +315,7 @@ impl Random {
 
 /// Simulates workers that make random calls at random times, each with a token that was issued earlier.
 #[test]
-fn no_sequence_of_calls_lets_two_owners_act() {
+fn no_sequence_of_calls_lets_two_workers_act() {
     let (mut replaced, mut ended) = (0, 0);
     for seed in 1..=300 {
         let mut random = Random(0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(seed));
@@ -336,7 +336,7 @@ fn no_sequence_of_calls_lets_two_owners_act() {
                         issued.push(fresh);
                         Some(next)
                     }
-                    BeginDecision::Expired(next) | BeginDecision::AlreadyOwned(next) => Some(next),
+                    BeginDecision::Expired(next) | BeginDecision::AlreadyHeld(next) => Some(next),
                     BeginDecision::InProgress | BeginDecision::Unknown => None,
                 },
                 2 => lease.renew(shown, until),

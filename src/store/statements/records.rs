@@ -93,7 +93,7 @@ pub const TRANSITION: Constant = (
     ],
 );
 
-pub const FORGET_REQUEST: Constant = (
+pub const DELETE_RESERVATION: Constant = (
     "DELETE FROM {schema}.idempotency_record
       WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
         AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",

@@ -1,4 +1,4 @@
-# Two operators, or an operator and the late owner, settle the same attempt concurrently. The first to commit wins, and
+# Two operators, or an operator and the late worker, settle the same attempt concurrently. The first to commit wins, and
 # a conflicting second call fails.
 
 setup
@@ -45,5 +45,5 @@ permutation f_begin f_completed s_rr s_refused f_commit s_rollback s_refused tot
 permutation f_begin f_completed o_complete f_commit total
 permutation f_begin f_retry o_complete f_commit total
 permutation f_begin f_retry o_complete f_rollback total
-# A checkpoint that the late owner commits during a 'retry' verdict is kept for the next attempt.
+# A checkpoint that the late worker commits during a 'retry' verdict is kept for the next attempt.
 permutation o_begin o_phase f_retry o_commit total point

@@ -1,5 +1,5 @@
 # Several callers try to take over an expired attempt. Exactly one acquires it, at every isolation level. Also covers
-# the previous owner's return, and claim_stale_attempts().
+# the previous worker's return, and claim_stale_attempts().
 
 setup
 {
@@ -59,7 +59,7 @@ permutation f_rc f_begin s_now f_commit total
 permutation s_rr s_look f_begin s_begin s_commit s_begin total
 permutation s_ser s_look f_begin s_begin s_commit s_begin total
 permutation s_rc s_look f_begin s_begin s_commit total
-# The previous owner renews or completes the attempt during a takeover. The first to commit wins.
+# The previous worker renews or completes the attempt during a takeover. The first to commit wins.
 permutation o_rc o_renew s_begin o_commit total
 permutation o_rc o_renew s_begin o_rollback total
 permutation o_rc o_complete s_begin o_commit total
@@ -75,7 +75,7 @@ permutation f_rc f_begin s_claim f_commit total
 permutation o_rc o_renew s_claim o_commit s_claim total
 permutation f_rc f_claim s_begin f_commit total
 permutation s_rr s_look f_begin s_claim s_commit total
-# The previous owner waits for a claim as it does for a takeover, and a claim skips an attempt that is being completed.
+# The previous worker waits for a claim as it does for a takeover, and a claim skips an attempt that is being completed.
 permutation f_rc f_claim o_renew f_commit total
 permutation f_rc f_claim o_complete f_commit total
 permutation f_rc f_claim o_complete f_rollback total

@@ -1,4 +1,4 @@
-# Two recovery jobs, a retry and a slow owner compete for a key that both jobs have listed. Only one of them changes it.
+# Two recovery jobs, a retry and a slow worker compete for a key that both jobs have listed. Only one changes it.
 
 setup
 {
@@ -43,6 +43,6 @@ permutation a_abandon b_abandon a_commit
 permutation a_retries b_complete a_commit
 permutation a_retries b_abandon a_commit
 permutation a_abandon b_retry a_commit
-# The slow owner's failure neither raises an error nor changes the key.
+# The slow worker's failure neither raises an error nor changes the key.
 permutation a_complete b_fail a_commit
 permutation a_retries b_fail a_commit

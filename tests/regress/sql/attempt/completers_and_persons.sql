@@ -46,7 +46,7 @@ SELECT state, replayed, response, http_status, attempt FROM reconcile_attempt('s
 SELECT state, replayed, response, http_status FROM begin_attempt('shop', 'charge:v1', 'lost', '{}');
 SELECT state, replayed, response, http_status FROM reconcile_attempt('shop', 'charge:v1', 'not repeatable', 'refused', 'never arrived', http_status => 410);
 SELECT state, replayed, response, http_status FROM begin_attempt('shop', 'charge:v1', 'not repeatable', '{}');
--- After a reconciliation, a second operator or the late owner can repeat the same result. A different one raises 55000.
+-- After a reconciliation, a second operator or the late worker can repeat the same result. Another one raises 55000.
 SELECT n, o.state, o.replayed, o.code, o.reason, o.hint FROM (VALUES
     (1, $$SELECT * FROM reconcile_attempt('shop', 'charge:v1', 'lost', 'completed', 'I see it too', '{"charge": "ch_9"}')$$),
     (2, $$SELECT * FROM reconcile_attempt('shop', 'charge:v1', 'lost', 'refused', 'I do not')$$),

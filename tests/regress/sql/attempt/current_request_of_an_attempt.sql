@@ -40,7 +40,7 @@ RELEASE b;
 INSERT INTO parcel VALUES ('completed');
 COMMIT;
 TABLE parcel;
--- Calls that return in_progress, because another owner has the attempt, do not set the current request.
+-- Calls that return in_progress, because another worker has the attempt, do not set the current request.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'live', '{}', token => :c);
 BEGIN;
 SELECT state FROM begin_attempt('s', 'sync:v1', 'live', '{}', token => :d);

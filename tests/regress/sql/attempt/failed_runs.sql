@@ -1,4 +1,4 @@
--- fail_attempt() ends a run without raising an error in any state, and attempt_may_have_acted() tells the next owner
+-- fail_attempt() ends a run without raising an error in any state, and attempt_may_have_acted() tells the next worker
 -- about it.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
@@ -13,7 +13,7 @@ SELECT o, n, state FROM unnest('{charge:v1, sync:v1}'::text[]) AS o, generate_se
 -- An unknown attempt stays unknown and keeps its note, even if the operation is repeatable.
 SELECT state FROM mark_attempt_unknown('s', 'sync:v1', 'timed out', :a, 'attempt_timeout');
 SELECT state FROM fail_attempt('s', 'sync:v1', 'timed out', :a, 'status 500');
--- If a retry has made the attempt unknown, the owner's note is added.
+-- If a retry has made the attempt unknown, the worker's note is added.
 SELECT state FROM renew_attempt('s', 'charge:v1', 'timed out', :a, :now);
 SELECT state FROM begin_attempt('s', 'charge:v1', 'timed out', '{}');
 SELECT state FROM fail_attempt('s', 'charge:v1', 'timed out', :a, 'status 500');
@@ -51,7 +51,7 @@ SELECT request_key, may_have_acted FROM idempotency_record AS r, attempt_may_hav
 -- fail_attempt() leaves the run unsettled.
 SELECT attempt FROM begin_attempt('s', 'sync:v1', 'failed', '{}', token => :b);
 SELECT may_have_acted FROM attempt_may_have_acted('s', 'sync:v1', 'failed', :b);
--- For a stale token, the current owner may act.
+-- For a stale token, the current worker may act.
 SELECT k, may_have_acted FROM unnest('{run, missing}'::text[]) AS k, attempt_may_have_acted('s', 'pay:v1', k, :a);
 
 -- Both functions need access use.

@@ -1,4 +1,4 @@
--- Leases are measured by the database's clock. An owner that takes over an attempt continues from its
+-- Leases are measured by the database's clock. A worker that takes over an attempt continues from its
 -- last recovery point.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
@@ -19,7 +19,7 @@ SELECT pg_sleep(0.02);
 SELECT state, lease_until > now() + interval '120 ms' AS from_now_on FROM begin_attempt('s', 'sync:v1', 'old transaction', '{}', '100 ms');
 COMMIT;
 -- A lease that ends a year from now, as if the clock had been set back, exceeds the maximum. The attempt becomes
--- unknown instead of blocking others, and its owner can still complete it.
+-- unknown instead of blocking others, and its worker can still complete it.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'set back', '{}', token => :a);
 UPDATE idempotency_record SET lease_until = lease_until + interval '1 year' WHERE request_key = 'set back';
 SELECT state, retry_after FROM begin_attempt('s', 'sync:v1', 'set back', '{}');
@@ -47,7 +47,7 @@ BEGIN;
 INSERT INTO shipment VALUES ('kept');
 SELECT state FROM checkpoint_attempt('s', 'sync:v1', 'phases', :a, 'charged', '{"charge": "ch_1"}', :now);
 COMMIT;
--- After the lease expires, a new owner receives the recovery point, and the old token is stale. A checkpoint can repeat
+-- After the lease expires, a new worker gets the recovery point, and the old token is stale. A checkpoint can repeat
 -- a point with new data, and the last point survives a release.
 SELECT state, attempt, recovery_point, recovery_data, request FROM begin_attempt('s', 'sync:v1', 'phases', '{"order": 7}', token => :b);
 SELECT t.short($$SELECT * FROM checkpoint_attempt('s', 'sync:v1', 'phases', 'aaaaaaaa-0000-4000-8000-000000000000', 'shipped')$$);
@@ -55,7 +55,7 @@ SELECT recovery_point, recovery_data FROM checkpoint_attempt('s', 'sync:v1', 'ph
 SELECT recovery_point, recovery_data FROM checkpoint_attempt('s', 'sync:v1', 'phases', :b, 'shipped');
 SELECT state, recovery_point FROM release_attempt('s', 'sync:v1', 'phases', :b);
 SELECT state, attempt, recovery_point FROM begin_attempt('s', 'sync:v1', 'phases', '{"order": 7}', token => :c);
--- The owner of an attempt that has become unknown can still record a checkpoint.
+-- The worker of an attempt that has become unknown can still record a checkpoint.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'slow', '{}', :now, :a);
 SELECT state FROM begin_attempt('s', 'charge:v1', 'slow', '{}');
 SELECT state, recovery_point FROM checkpoint_attempt('s', 'charge:v1', 'slow', :a, 'charged', '{"charge": "ch_2"}');

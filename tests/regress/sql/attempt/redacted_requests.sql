@@ -1,4 +1,4 @@
--- A new owner receives the first request if it was stored whole, and otherwise its own, whatever the contract says now.
+-- A new worker receives the first request if it was stored whole, and otherwise its own, whatever the contract is now.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \set redact 'SELECT alter_operation(''sync:v1'', keep_request => ''redacted'', redacted_request_paths => ''{/card}'', ignored_paths => ''{/try}'')'

@@ -1,5 +1,5 @@
--- A record is restored from a backup taken before a takeover. The owner at the time of the backup can complete the
--- attempt, and later owners cannot.
+-- A record is restored from a backup taken before a takeover. The worker at the time of the backup can complete the
+-- attempt, and later workers cannot.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
@@ -23,7 +23,7 @@ SELECT t.short($$SELECT * FROM complete_attempt('s', 'sync:v1', 'k', 'bbbbbbbb-0
 SELECT restore();
 SELECT state, attempt FROM complete_attempt('s', 'sync:v1', 'k', :a, '1');
 
--- A restore also undoes mark_attempt_unknown(). The owner can call it again with another note, and only that note is
+-- A restore also undoes mark_attempt_unknown(). The worker can call it again with another note, and only that note is
 -- then accepted as a retry.
 SELECT restore();
 SELECT state FROM mark_attempt_unknown('s', 'sync:v1', 'k', :a, 'no reply in 30 s');

@@ -11,7 +11,7 @@ SELECT n, o.state, o.code, o.reason FROM (VALUES
     (2, $$SELECT * FROM complete_attempt('s', 'sync:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1')$$),
     (3, $$SELECT * FROM begin_attempt('s', 'sync:v1', 'k', '{"n": 1}', token => 'aaaaaaaa-0000-4000-8000-000000000000')$$)) AS v (n, statement),
     t.tell(statement) AS o ORDER BY n;
--- The effect may have been performed, so abandon_request() returns unknown, even after the next owner
+-- The effect may have been performed, so abandon_request() returns unknown, even after the next worker
 -- releases the attempt.
 SELECT state FROM abandon_request('s', 'sync:v1', 'k');
 SELECT state, attempt, request, provider_key = :'key' AS same_key FROM begin_attempt('s', 'sync:v1', 'k', '{"n": 1}', token => :b);
@@ -23,7 +23,7 @@ SELECT state FROM begin_attempt('s', 'sync:v1', 'released', '{}', token => :a);
 SELECT state FROM release_attempt('s', 'sync:v1', 'released', :a);
 SELECT state FROM abandon_request('s', 'sync:v1', 'released');
 
--- retry_attempt() fails if the operation is not repeatable, and the owner keeps the attempt.
+-- retry_attempt() fails if the operation is not repeatable, and the worker keeps the attempt.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'k', '{}', token => :a);
 SELECT code, reason, message, detail, hint FROM t.attempt($$SELECT state FROM retry_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000')$$);
 SELECT state FROM renew_attempt('s', 'charge:v1', 'k', :a);

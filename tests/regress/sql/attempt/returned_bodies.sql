@@ -1,7 +1,7 @@
 -- Which requests, responses and recovery data the attempt functions return.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
--- A new owner receives the first request, even if its own is written differently.
+-- A new worker receives the first request, even if its own is written differently.
 SELECT request FROM begin_attempt('s', 'sync:v1', 'open', '{"amount": 1.0}', :now);
 SELECT request FROM begin_attempt('s', 'sync:v1', 'open', '{"amount": 1}', token => :b);
 SELECT request FROM begin_attempt('s', 'sync:v1', 'finished', '{"amount": 2}', token => :b);

@@ -10,14 +10,14 @@ SELECT lease, state, retry_after > interval '59 minutes' AS an_hour
   FROM unnest('{00:00:00.000001,00:00:01,30 days}'::interval[]) AS lease, begin_attempt('s', 'sync:v1', 'live', '{}', lease);
 SELECT state FROM begin_attempt('s', 'sync:v1', 'over', '{}', :now, :a);
 SELECT state, attempt FROM begin_attempt('s', 'sync:v1', 'over', '{}', '30 days');
--- An owner can renew repeatedly, even after expiry. While the renewed lease is live, nobody can take over or claim it.
+-- A worker can renew repeatedly, even after expiry. While the renewed lease is live, nobody can take over or claim it.
 SELECT state FROM begin_attempt('s', 'sync:v1', 'slow', '{}', :now, :a);
 SELECT format($$SELECT r.state AS renewed FROM renew_attempt('s', 'sync:v1', 'slow', %1$L, '1 hour') AS r;
                 SELECT b.state AS other, (SELECT count(*) FROM claim_stale_attempts(10)) AS claimed FROM begin_attempt('s', 'sync:v1', 'slow', '{}') AS b;
                 SELECT r.state AS run_out FROM renew_attempt('s', 'sync:v1', 'slow', %1$L, %2$L) AS r$$, :a, :now) FROM generate_series(1, 2)
 \gexec
 
--- An attempt that expired a year ago is neither failed nor free, and its owner can still complete it.
+-- An attempt that expired a year ago is neither failed nor free, and its worker can still complete it.
 SELECT o, b.state FROM unnest('{charge:v1,sync:v1}'::text[]) AS o, begin_attempt('s', o, 'forgotten', '{}', :now, :a) AS b;
 UPDATE idempotency_record SET created_at = created_at - interval '1 year', lease_until = lease_until - interval '1 year' WHERE request_key = 'forgotten';
 SELECT o, f.state, t.short(format('SELECT * FROM reserve_request(%L, %L, %L, %L)', 's', o, 'forgotten', '{}')) AS reserve,

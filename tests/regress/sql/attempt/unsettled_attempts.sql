@@ -1,4 +1,4 @@
--- A released attempt is unsettled if an owner since the last reconciliation may have called the provider. It is then
+-- A released attempt is unsettled if a worker since the last reconciliation may have called the provider. It is then
 -- treated like an expired lease.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
@@ -61,7 +61,7 @@ SELECT steps,
   FROM t.scenario ORDER BY n;
 
 -- An unsettled attempt that is not repeatable becomes unknown, with its release time as the end of its lease. The last
--- owner's token identifies it for reconciliation, but cannot complete it.
+-- worker's token identifies it for reconciliation, but cannot complete it.
 SELECT provider_key AS key FROM begin_attempt('s', 'sync:v1', 'k', '{}', token => :a) \gset
 SELECT state FROM retry_attempt('s', 'sync:v1', 'k', :a);
 SELECT alter_operation('sync:v1', repeatable => false);

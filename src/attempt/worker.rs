@@ -38,8 +38,8 @@ fn renew_attempt<'a>(
     token: Option<&'a [u8; 16]>,
     lease: Option<i128>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.renew(checks::choose_lease(&owner.checked.contract, lease)?)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.renew(checks::choose_lease(&worker.checked.contract, lease)?)
     })
 }
 
@@ -54,13 +54,13 @@ fn checkpoint_attempt<'a>(
     recovery_data: Option<Json<'a>>,
     lease: Option<i128>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        let contract = &owner.checked.contract;
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        let contract = &worker.checked.contract;
         let recovery_point = identity::check_name("recovery_point", recovery_point)?;
         if let Some(data) = recovery_data {
             arguments::check_size(contract, "recovery_data", data)?;
         }
-        owner.checkpoint(
+        worker.checkpoint(
             recovery_point,
             recovery_data,
             checks::choose_lease(contract, lease)?,
@@ -77,8 +77,8 @@ fn complete_attempt<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.finish(RecordState::Completed, response, http_status)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.finish(RecordState::Completed, response, http_status)
     })
 }
 
@@ -91,8 +91,8 @@ fn refuse_attempt<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.finish(RecordState::Refused, response, http_status)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.finish(RecordState::Refused, response, http_status)
     })
 }
 
@@ -104,8 +104,8 @@ fn mark_attempt_unknown<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.mark_unknown(checks::check_note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.mark_unknown(checks::check_note(note)?)
     })
 }
 
@@ -117,8 +117,8 @@ fn release_attempt<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.release(AttemptEvent::Released, checks::check_note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.release(AttemptEvent::Released, checks::check_note(note)?)
     })
 }
 
@@ -130,8 +130,8 @@ fn retry_attempt<'a>(
     token: Option<&'a [u8; 16]>,
     note: Option<Text<'a>>,
 ) -> Result<Datum> {
-    act_as_worker(call, [scope, operation, request_key], token, |owner| {
-        owner.release(AttemptEvent::Retried, checks::check_note(note)?)
+    act_as_worker(call, [scope, operation, request_key], token, |worker| {
+        worker.release(AttemptEvent::Retried, checks::check_note(note)?)
     })
 }
 
@@ -145,7 +145,7 @@ fn fail_attempt<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    let owner = AttemptOwner::of(&checked, token)?;
+    let worker = Worker::of(&checked, token)?;
     let note = checks::check_note(note)?;
     if http_status.is_some()
         && !checked
@@ -154,7 +154,7 @@ fn fail_attempt<'a>(
     {
         return Ok(call.value(Value::Null));
     }
-    Ok(call.value(Value::Text(owner.fail(note)?.outcome.state.name())))
+    Ok(call.value(Value::Text(worker.fail(note)?.outcome.state.name())))
 }
 
 fn attempt_may_have_acted<'a>(
@@ -165,9 +165,9 @@ fn attempt_may_have_acted<'a>(
     token: Option<&'a [u8; 16]>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    let AttemptOwner {
+    let Worker {
         attempts, token, ..
-    } = AttemptOwner::of(&checked, token)?;
+    } = Worker::of(&checked, token)?;
     let may_have_acted = match attempts.store.find_attempt(attempts.identity)? {
         Some(found) if found.details.token == Some(token) => {
             (attempts.history_if(true)?).has_unsettled_run_before(found.details.number, token)
@@ -183,23 +183,23 @@ fn act_as_worker<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
     token: Option<&'a [u8; 16]>,
-    act: impl FnOnce(&AttemptOwner<'_, 'a>) -> Result<AttemptReport<'a>>,
+    act: impl FnOnce(&Worker<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    pack(call, &checked, &act(&AttemptOwner::of(&checked, token)?)?)
+    pack(call, &checked, &act(&Worker::of(&checked, token)?)?)
 }
 
 /// The validated arguments of a call that passes a fencing token. The token may be old, so each method compares it with
 /// the record's token.
-struct AttemptOwner<'o, 'a> {
+struct Worker<'o, 'a> {
     checked: &'o CheckedRequest<'a>,
     token: FencingToken,
     attempts: AttemptStore<'o, 'a>,
 }
 
-impl<'o, 'a> AttemptOwner<'o, 'a> {
+impl<'o, 'a> Worker<'o, 'a> {
     fn of(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
-        Ok(AttemptOwner {
+        Ok(Worker {
             checked,
             token: *identity::require("token", token)?,
             attempts: AttemptStore::of(checked, arguments::deadline_for(&checked.contract, None)?)?,
@@ -306,7 +306,7 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
         });
         Ok(match mark {
             Some(mark) => (
-                Decision::Report(AttemptReport::to_owner(outcome, found)),
+                Decision::Report(AttemptReport::for_worker(outcome, found)),
                 mark.note,
             ),
             None => (Decision::Change(change, outcome), note),
@@ -366,9 +366,9 @@ impl<'o, 'a> AttemptOwner<'o, 'a> {
                 let now = self.now();
                 let outcome = Outcome::at(&found.record, now);
                 Decision::Report(if found.details.token == Some(self.token) {
-                    AttemptReport::to_owner(outcome, found)
+                    AttemptReport::for_worker(outcome, found)
                 } else {
-                    AttemptReport::to_non_owner(outcome, found, now)
+                    AttemptReport::for_observer(outcome, found, now)
                 })
             }))
         })?;

@@ -1,4 +1,4 @@
--- The results that an owner receives during an attempt, and when it retries a call whose response was lost.
+-- The results that a worker receives during an attempt, and when it retries a call whose response was lost.
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 -- Repeating a completion with an equal response replays it, even after the contract's storage mode, size limit and
@@ -11,7 +11,7 @@ SELECT state, replayed, response FROM complete_attempt('shop', 'changed:v1', 'k'
 SELECT t.short($$SELECT * FROM complete_attempt('shop', 'changed:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '{"charge": 2}', 503)$$);
 \pset null ''
 
--- If the caller passes no token, begin_attempt() generates one, which the owner uses to complete the attempt.
+-- If the caller passes no token, begin_attempt() generates one, which the worker uses to complete the attempt.
 SELECT state, replayed, response, http_status, created_at IS NOT NULL AS created, completed_at, token IS NOT NULL AS token, attempt, retry_after,
        lease_until - clock_timestamp() BETWEEN interval '50 s' AND interval '60 s' AS a_minute, recovery_point, recovery_data, length(provider_key), request
   FROM begin_attempt('shop', 'charge:v1', 'k', '{"cents": 500}');
@@ -28,17 +28,17 @@ SELECT state, replayed, response, http_status FROM find_request('shop', 'charge:
 SELECT state FROM run_sql_once('shop', 'charge:v1', 'here', '{}', 'SELECT 1');
 SELECT state, replayed, response, token, attempt, provider_key FROM begin_attempt('shop', 'charge:v1', 'here', '{}');
 
--- Retrying begin_attempt() with the owner's token returns the same attempt. Other callers receive in_progress.
+-- Retrying begin_attempt() with the worker's token returns the same attempt. Other callers receive in_progress.
 SELECT (t.tell($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}', token => 'aaaaaaaa-0000-4000-8000-000000000000')$$)).*;
 SELECT (t.tell($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}', token => 'aaaaaaaa-0000-4000-8000-000000000000')$$)).*;
 SELECT (t.tell($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}', token => 'bbbbbbbb-0000-4000-8000-000000000000')$$)).*;
 SELECT (t.tell($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}')$$)).*;
--- A different request is a mismatch, whether the lease is live or expired, and even with the owner's token.
+-- A different request is a mismatch, whether the lease is live or expired, and even with the worker's token.
 SELECT t.short($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 2}')$$),
        t.short($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 2}', token => 'aaaaaaaa-0000-4000-8000-000000000000')$$);
 SELECT state FROM renew_attempt('shop', 'charge:v1', 'lost', :a, :now);
 SELECT t.short($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 2}')$$);
--- An owner whose lease has expired can resume the attempt with a new lease, if nobody has taken it over.
+-- A worker whose lease has expired can resume the attempt with a new lease, if nobody has taken it over.
 SELECT (t.tell($$SELECT * FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}', token => 'aaaaaaaa-0000-4000-8000-000000000000')$$)).*;
 SELECT state, retry_after BETWEEN interval '50 s' AND interval '60 s' AS is_what_is_left FROM begin_attempt('shop', 'charge:v1', 'lost', '{"n": 1}');
 
@@ -57,10 +57,10 @@ SELECT n, o.state, o.code, o.reason FROM (VALUES
     (2, $$SELECT * FROM mark_attempt_unknown('shop', 'charge:v1', 'doubt', 'aaaaaaaa-0000-4000-8000-000000000000', 'another one')$$),
     (3, $$SELECT * FROM mark_attempt_unknown('shop', 'charge:v1', 'doubt', 'aaaaaaaa-0000-4000-8000-000000000000')$$)) AS v (n, statement),
     t.tell(statement) AS o ORDER BY n;
--- The owner can still complete an attempt that it marked as unknown.
+-- The worker can still complete an attempt that it marked as unknown.
 SELECT state, response FROM complete_attempt('shop', 'charge:v1', 'doubt', :a, '"late"');
 
--- After a takeover, the previous owner cannot complete the attempt. Its renew_attempt() returns
+-- After a takeover, the previous worker cannot complete the attempt. Its renew_attempt() returns
 -- in_progress, not an error.
 SELECT state FROM begin_attempt('shop', 'sync:v1', 'k', '{}', :now, :a);
 SELECT state, attempt FROM begin_attempt('shop', 'sync:v1', 'k', '{}', token => :b);

@@ -62,14 +62,14 @@ session oracle
 step total { TABLE total; }
 step debits { SELECT balance, (SELECT count(*) FROM request_result) AS requests FROM account; }
 
-# The owner commits, so abandon_request() returns its result. Above READ COMMITTED, that takes a retry.
+# The holder commits, so abandon_request() returns its result. Above READ COMMITTED, that takes a retry.
 permutation w_rc w_run a_abandon w_commit total
 permutation w_rc w_reserve a_abandon w_complete w_commit total
 permutation w_ser w_run a_rc a_abandon w_commit a_commit total
 permutation w_rc w_run a_rr a_abandon w_commit a_rollback a_abandon total
 permutation w_rc w_run a_ser a_abandon w_commit a_rollback a_abandon total
 permutation w_rc w_debit a_debit w_commit debits
-# The owner rolls back or fails to commit, so the key is abandoned, and the owner's retry is rejected.
+# The holder rolls back or fails to commit, so the key is abandoned, and the holder's retry is rejected.
 permutation w_rc w_run a_abandon w_rollback w_run total
 permutation w_rc w_reserve a_rr a_abandon w_rollback a_commit w_rc w_reserve w_commit total
 permutation w_rc w_reserve a_abandon w_commit w_run total

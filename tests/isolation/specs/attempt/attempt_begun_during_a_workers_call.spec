@@ -1,4 +1,4 @@
-# A second caller begins an attempt while its owner's transaction is beginning, finishing or checkpointing it. The
+# A second caller begins an attempt while its worker's transaction is beginning, finishing or checkpointing it. The
 # caller waits for that transaction, up to its timeout, but never for the lease.
 
 setup
@@ -60,8 +60,8 @@ step t_look { RESET idempotency.wait_timeout; }
 
 # With a live lease and no open transaction, calls report in_progress without waiting.
 permutation x_begin x_abandon x_find
-# The owner is completing or releasing the attempt. The caller sees the committed result, or in_progress if it does not
-# wait or the owner rolls back.
+# The worker is completing or releasing the attempt. The caller sees the committed result, or in_progress if it does not
+# wait or the worker rolls back.
 permutation o_begin o_complete x_begin o_commit
 permutation o_begin o_complete x_begin o_rollback
 permutation o_begin o_complete x_mismatch o_commit
