@@ -76,7 +76,7 @@ fn an_identity_is_converted_to_text() {
     };
     assert_eq!(debit.to_owned().scope(), b"-7");
     assert_eq!(debit.key().values().len(), 3);
-    assert_eq!(message.key().values().len(), 2);
+    assert_eq!(credit.key().values().len(), 2);
 }
 
 #[test]
