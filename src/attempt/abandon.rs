@@ -18,7 +18,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         let (found, is_current) = attempts.find_current(checked)?;
         let now = checked.store.now();
         let Some(found) = found.filter(|_| is_current) else {
-            return Err(count::too_long(checked.operation));
+            return Err(count::timeout(checked.operation));
         };
         let outcome = Outcome::at(&found.record, now);
         match outcome.state {

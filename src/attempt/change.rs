@@ -15,7 +15,7 @@ use crate::record::{
     AttemptDetails, AttemptEvent, AttemptRecord, FencingToken, Outcome, RecordResult, RecordState,
     ReportedState,
 };
-use crate::store::{Deadline, Store};
+use crate::store::{Deadline, Store, WaitResult};
 use crate::value::Text;
 use crate::{body, settings};
 
@@ -115,8 +115,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 && !transaction::is_read_only()
                 && self.store.is_being_changed(self.identity)?
             {
-                if !self.wait()? {
-                    return Err(count::too_long(self.identity.operation()));
+                if self.wait()? == WaitResult::TimedOut {
+                    return Err(count::timeout(self.identity.operation()));
                 }
                 found = self.store.find_attempt(self.identity)?;
             }
@@ -152,12 +152,12 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         // A read-only transaction cannot change the record, so fail now instead of after the wait.
         checked.store.prevent_if_read_only();
         if self.store.is_being_changed(self.identity)? {
-            let has_ended = if self.deadline.is_finite() {
+            let waited = if self.deadline.is_finite() {
                 waiting::in_subtransaction(|| self.wait())?
             } else {
                 self.wait()?
             };
-            if !has_ended {
+            if waited == WaitResult::TimedOut {
                 return Ok((found, false));
             }
             found = self.store.find_attempt(self.identity)?;
@@ -166,8 +166,8 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok((found, true))
     }
 
-    /// Waits for a transaction that is inserting or changing the record. Returns `false` if the deadline passes first.
-    fn wait(&self) -> Result<bool> {
+    /// Waits for a transaction that is inserting or changing the record.
+    fn wait(&self) -> Result<WaitResult> {
         self.store.wait_for_change(self.identity, self.deadline)
     }
 

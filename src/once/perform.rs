@@ -12,7 +12,7 @@ use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, first_call, visibility};
 use crate::pg::transaction;
 use crate::record::{replay, IncomingRequest, Outcome, Record, RecordResult, ReplayVerdict};
-use crate::store::{Deadline, NewRecord, Store};
+use crate::store::{Deadline, NewRecord, Store, WaitResult};
 use std::rc::Rc;
 
 /// A call with an idempotency key.
@@ -190,7 +190,9 @@ pub fn reserve<'a>(
         // A read-only transaction cannot insert the record, so fail now instead of after waiting for another
         // transaction to release the key.
         store.prevent_if_read_only();
-        if call.deadline.is_finite() && !store.wait_for_holder(call.identity, call.deadline)? {
+        if call.deadline.is_finite()
+            && store.wait_for_holder(call.identity, call.deadline)? == WaitResult::TimedOut
+        {
             return Err(Error::InProgress);
         }
         first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;

@@ -15,6 +15,18 @@ use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use core::time::Duration;
 use pgrx::pg_sys::{self, LockTagType, TransactionId};
 
+/// The result of a wait for another transaction.
+#[must_use]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitResult {
+    /// There was no transaction to wait for.
+    NotNeeded,
+    Ended,
+    /// The time limit passed. Only an abort cleans up a canceled lock wait, so the caller must raise an error, unless
+    /// the wait ran inside [`in_subtransaction`].
+    TimedOut,
+}
+
 /// The interval at which the timer fires again after the deadline, in milliseconds. Without repetition, a lock wait
 /// that begins after the deadline would never be canceled.
 const AGAIN_MS: c_int = 10;
@@ -129,30 +141,28 @@ fn arm(set: Option<Set>) {
     }
 }
 
-/// Runs `wait`, which must have no side effects, and returns whether it ended within the limit. A timeout cancels the
-/// lock wait, which only an abort cleans up. The caller must then raise an error, unless this function runs inside the
-/// subtransaction of [`in_subtransaction`].
-fn within(limit: Option<Duration>, wait: impl FnOnce()) -> bool {
+/// Runs `wait`, which must have no side effects, and cancels its lock wait when the limit has passed.
+fn within(limit: Option<Duration>, wait: impl FnOnce()) -> WaitResult {
     let Some(limit) = limit else {
         wait();
-        return true;
+        return WaitResult::Ended;
     };
     if limit.is_zero() {
-        return false;
+        return WaitResult::TimedOut;
     }
     let limit = Limit::set(limit);
     let waited = || {
         wait();
         Ok::<(), ()>(())
     };
-    errors::translating(waited, |raised| limit.has_ended(raised).then_some(())).is_ok()
+    errors::translating(waited, |raised| limit.has_ended(raised).then_some(()))
+        .map_or(WaitResult::TimedOut, |()| WaitResult::Ended)
 }
 
-/// Waits for a transaction, and returns whether it ended within the limit (`None` for no limit). After a timeout the
-/// caller must raise an error to clean up the canceled wait.
-pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> bool {
+/// Waits until a transaction ends, or until the limit passes (`None` for no limit).
+pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> WaitResult {
     if versions::has_ended(transaction) {
-        return true;
+        return WaitResult::Ended;
     }
     // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits
     // for.
@@ -168,42 +178,42 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> b
 
 /// Like [`for_transaction`], but waits only until the transaction completes its speculative insertion (ON CONFLICT).
 /// The wait is brief, unless that insertion is itself waiting on an index that a user added to the table.
-pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> bool {
+pub fn for_speculation(
+    transaction: TransactionId,
+    token: u32,
+    limit: Option<Duration>,
+) -> WaitResult {
     // SAFETY: `SpeculativeInsertionWait` only waits for the lock on the insertion's token, and releases it.
     within(limit, || unsafe {
         pg_sys::SpeculativeInsertionWait(transaction, token);
     })
 }
 
-/// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. `wait`
-/// returns `Ok(false)` on a timeout; rolling back the subtransaction then cleans up the canceled lock wait.
-pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<bool, E>) -> Result<bool, E> {
+/// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. Rolling
+/// back the subtransaction cleans up the canceled lock wait.
+pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<WaitResult, E>) -> Result<WaitResult, E> {
     let waited = subtransaction::run(
-        || match wait() {
-            Ok(true) => Ok(()),
-            Ok(false) => {
+        || match wait().map_err(Some)? {
+            WaitResult::TimedOut => {
                 errors::flush_error_state();
+                // An `Err` makes the subtransaction roll back.
                 Err(None)
             }
-            Err(error) => Err(Some(error)),
+            result => Ok(result),
         },
         |raised| raised.throw_again(),
     );
-    match waited {
-        Ok(()) => Ok(true),
-        Err(None) => Ok(false),
-        Err(Some(error)) => Err(error),
-    }
+    waited.or_else(|error| error.map_or(Ok(WaitResult::TimedOut), Err))
 }
 
 /// Runs `f`, and cancels its waits for other transactions once `limit` has elapsed. Waits inside triggers are exempt. A
-/// timeout returns the error `too_long()`, which the caller must raise because nothing has been rolled back.
+/// timeout returns the error `timed_out()`, which the caller must raise because nothing has been rolled back.
 pub fn limited<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,
-    too_long: impl Fn() -> E,
+    timed_out: impl Fn() -> E,
 ) -> Result<T, E> {
-    let f = || citus::limit_remote_waits(limit, f, &too_long);
+    let f = || citus::limit_remote_waits(limit, f, &timed_out);
     let limit = Limit::set(limit);
-    errors::translating(f, |raised| limit.has_ended(raised).then(&too_long))
+    errors::translating(f, |raised| limit.has_ended(raised).then(&timed_out))
 }

@@ -13,7 +13,7 @@ use crate::pg::call::FunctionCall;
 use crate::pg::{citus, transaction};
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};
 use crate::request::find::is_visible;
-use crate::store::Deadline;
+use crate::store::{Deadline, WaitResult};
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
 
@@ -98,7 +98,7 @@ fn abandon_credit<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Res
     if found.is_none() {
         // Fail in a read-only transaction instead of waiting: a standby cannot wait for a transaction on the primary.
         store.prevent_if_read_only();
-        if !store.wait_for_holder(call.identity, call.deadline)? {
+        if store.wait_for_holder(call.identity, call.deadline)? == WaitResult::TimedOut {
             return Err(Error::InProgress);
         }
         found = store.find(call.identity)?;

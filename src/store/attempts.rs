@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::pg::transaction;
 use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::{Direct, IndexLookup};
-use crate::store::{Deadline, NewRecord, Store};
+use crate::store::{Deadline, NewRecord, Store, WaitResult};
 
 /// Whose roles and application name a history entry shows.
 #[derive(Clone, Copy)]
@@ -31,10 +31,14 @@ impl<'a> Store<'a> {
         Ok(!self.heap.take_uncontended() && self.holder(identity)?.transaction().is_some())
     }
 
-    /// Waits for a transaction that is inserting or changing the record. Returns false if the deadline passes; the
-    /// caller must then raise an error, unless the wait ran in a subtransaction.
-    pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<bool> {
-        Ok(self.wait_until_idle(identity, deadline)?.is_some())
+    /// Waits for a transaction that is inserting or changing the record. Leaves it to the caller to count a timeout.
+    pub fn wait_for_change(
+        &self,
+        identity: Identity<'a>,
+        deadline: Deadline,
+    ) -> Result<WaitResult> {
+        let (result, _) = self.wait_until_idle(identity, deadline)?;
+        Ok(result)
     }
 
     /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken.
@@ -70,7 +74,9 @@ impl<'a> Store<'a> {
             Direct::Done(is_changed) => Ok(is_changed),
             Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
         };
-        Self::run_until(deadline, change, || Self::too_long(identity.operation()))
+        Self::run_until(deadline, change, || {
+            Self::fail_with_timeout(identity.operation())
+        })
     }
 
     /// Returns the attempt history of a key, oldest entry first.

@@ -6,7 +6,7 @@ use crate::identity::{Identity, Operation};
 use crate::pg::probe::{self, Holder};
 use crate::pg::{citus, waiting};
 use crate::store::counters::{self, Count};
-use crate::store::{layout, Deadline, Store};
+use crate::store::{layout, Deadline, Store, WaitResult};
 use std::time::Duration;
 
 impl<'a> Store<'a> {
@@ -34,41 +34,39 @@ impl<'a> Store<'a> {
         Ok(probe(relation.oid))
     }
 
-    /// Waits until no other transaction is inserting or changing the key's record, and returns the [`Holder`] state
-    /// found then. Returns `None` if the deadline passes.
+    /// Waits until no other transaction is inserting or changing the key's record, or until the deadline. Also returns
+    /// the result of the last probe.
     pub(super) fn wait_until_idle(
         &self,
         identity: Identity<'a>,
         deadline: Deadline,
-    ) -> Result<Option<Holder>> {
+    ) -> Result<(WaitResult, Holder)> {
+        let mut result = WaitResult::NotNeeded;
         loop {
             let holder = self.holder(identity)?;
             match self.wait_for(holder, identity.operation(), deadline) {
-                None => return Ok(Some(holder)),
-                Some(false) => return Ok(None),
-                Some(true) => {}
+                WaitResult::NotNeeded => return Ok((result, holder)),
+                WaitResult::Ended => result = WaitResult::Ended,
+                WaitResult::TimedOut => return Ok((WaitResult::TimedOut, holder)),
             }
         }
     }
 
-    /// Waits for the transaction in `holder`, and counts the wait. Returns whether the wait ended before the deadline,
-    /// or `None` if `holder` names no transaction.
+    /// Waits for the transaction in `holder`, if it names one. Counts the wait, but not a timeout.
     pub(super) fn wait_for(
         &self,
         holder: Holder,
         operation: Operation<'_>,
         deadline: Deadline,
-    ) -> Option<bool> {
+    ) -> WaitResult {
         let limit = deadline.left();
         if holder.transaction().is_some() && limit != Some(Duration::ZERO) {
             self.count_wait(operation);
         }
         match holder {
-            Holder::Unknown | Holder::Nobody | Holder::Settled => None,
-            Holder::Speculative(transaction, token) => {
-                Some(waiting::for_speculation(transaction, token, limit))
-            }
-            Holder::Transaction(transaction) => Some(waiting::for_transaction(transaction, limit)),
+            Holder::Unknown | Holder::Nobody | Holder::Settled => WaitResult::NotNeeded,
+            Holder::Speculative(xid, token) => waiting::for_speculation(xid, token, limit),
+            Holder::Transaction(xid) => waiting::for_transaction(xid, limit),
         }
     }
 
@@ -89,22 +87,27 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Counts a call that timed out waiting for a key, and returns the "in progress" error.
-    pub(super) fn too_long(operation: Operation<'_>) -> Error {
+    /// Counts a call that timed out waiting for a key.
+    pub(super) fn count_timeout(operation: Operation<'_>) {
         counters::count(operation.name().bytes(), Count::InProgress);
+    }
+
+    /// Counts a timeout, and returns the "in progress" error.
+    pub(super) fn fail_with_timeout(operation: Operation<'_>) -> Error {
+        Self::count_timeout(operation);
         Error::InProgress
     }
 
     /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
-    /// from `too_long`. The caller must raise that error, because the statement has not been rolled back.
+    /// from `timed_out`. The caller must raise that error, because the statement has not been rolled back.
     pub(super) fn run_until<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,
-        too_long: impl Fn() -> Error,
+        timed_out: impl Fn() -> Error,
     ) -> Result<T> {
         match deadline.left() {
             None => statement(),
-            Some(limit) => waiting::limited(limit, statement, too_long),
+            Some(limit) => waiting::limited(limit, statement, timed_out),
         }
     }
 }

@@ -25,6 +25,7 @@ mod shards;
 mod spi;
 mod statements;
 
+pub use crate::pg::waiting::WaitResult;
 pub use attempts::Author;
 
 use crate::error::Result;
@@ -212,13 +213,4 @@ pub struct NewMessages<'r, 'a> {
 pub struct Stream<'a> {
     pub subscriber: Text<'a>,
     pub name: Text<'a>,
-}
-
-/// The result of waiting for a transaction that is changing a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitResult {
-    ForNobody,
-    ForSomebody,
-    /// The deadline passed. The caller must raise an error.
-    TooLong,
 }

@@ -172,7 +172,9 @@ impl<'a> Store<'a> {
                 None => insert(),
                 // Another transaction may have inserted the key since this call last checked. The limit applies only to
                 // the wait for that transaction, not to waits in a foreign key check or a trigger.
-                Some(limit) => waiting::limited(limit, insert, || Self::too_long(operation)),
+                Some(limit) => {
+                    waiting::limited(limit, insert, || Self::fail_with_timeout(operation))
+                }
             },
             unsettled,
         )

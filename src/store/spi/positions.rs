@@ -32,18 +32,15 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// If another transaction is advancing the stream's position, waits for it, at most until the deadline.
+    /// If another transaction is advancing the stream's position, waits for it. Counts a timeout in the metrics.
     pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
-        Ok(match self.wait_for(holder, Operation::Message, deadline) {
-            None => WaitResult::ForNobody,
-            Some(true) => WaitResult::ForSomebody,
-            Some(false) => {
-                Self::too_long(Operation::Message);
-                WaitResult::TooLong
-            }
-        })
+        let result = self.wait_for(holder, Operation::Message, deadline);
+        if result == WaitResult::TimedOut {
+            Self::count_timeout(Operation::Message);
+        }
+        Ok(result)
     }
 
     /// Advances the position to the end of `accepted`. Returns false if the stored position is already at or above the
