@@ -43,8 +43,8 @@ def last_release(root: Path) -> str:
 
 
 def install_files(root: Path) -> list[str]:
-    """Return the paths that src/sql.rs lists, in that order."""
-    return re.findall(r'"\.\./(sql/.*\.sql)"', (root / "src/sql.rs").read_text(encoding="utf-8"))
+    """Return the paths of the install script's files, in order."""
+    return (root / "sql/install_order.txt").read_text(encoding="utf-8").split()
 
 
 def install_script(root: Path) -> str:

@@ -3,7 +3,7 @@
 //! pgrx calls `CopyErrorData` before it has restored the server's exception and context stacks. If the copy fails, the
 //! server therefore uses stack frames that no longer exist, or pgrx retries until the error stack overflows. An error
 //! context callback cannot always prevent that, because a rethrown error calls none. So the linker redirects this
-//! library's calls to the function below (`scripts/link.rs`). The linker of macOS has no such option.
+//! library's calls to the function below (`scripts/build.rs`). The linker of macOS has no such option.
 
 use crate::pg::memory::allocator;
 use core::ptr::{null_mut, replace};

@@ -18,7 +18,7 @@ echo first >"$ROOT/src/lib.rs"
 echo 'version = "1.0.0"' >"$ROOT/Cargo.toml"
 echo "default_version = '@CARGO_VERSION@'" >"$ROOT/idempotency.control"
 for name in views tables; do
-    echo "extension_sql_file!(\"../sql/$name.sql\");" >>"$ROOT/src/sql.rs"
+    echo "sql/$name.sql" >>"$ROOT/sql/install_order.txt"
     echo "-- $name" >"$ROOT/sql/$name.sql"
 done
 echo '-- an update' >"$ROOT/sql/idempotency--0.0.1--1.0.0.sql"
@@ -48,7 +48,7 @@ build() (install_extension "$WORK/bin/pg_config" "$@")
 script=$extension/idempotency--1.0.0.sql
 
 check 'the first build succeeds' yes "$(succeeds build)"
-check 'the install script follows the order of src/sql.rs' '-- views -- tables' "$(xargs <"$script")"
+check 'the install script follows sql/install_order.txt' '-- views -- tables' "$(xargs <"$script")"
 check 'the control file has the version' "default_version = '1.0.0'" "$(cat "$extension/idempotency.control")"
 check 'the update script is installed' '-- an update' "$(cat "$extension/idempotency--0.0.1--1.0.0.sql")"
 
@@ -81,7 +81,7 @@ check 'a leftover script is not installed' no "$(succeeds test -e "$extension/id
 is_reused() { succeeds is_packaged "$WORK/bin/pg_config" --release; }
 build --release
 check 'a release build is reused if nothing changes' yes "$(is_reused)"
-for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control scripts/link.rs; do
+for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control scripts/build.rs; do
     echo x >>"$ROOT/$file"
     check "a build is not reused after $file changes" no "$(is_reused)"
     build --release
@@ -92,7 +92,7 @@ echo 'PostgreSQL 18.7' >"$WORK/version"
 check 'a build is not reused for another server' no "$(is_reused)"
 
 # An imitation of macOS: the PATH has only POSIX tools, a compiler, and a uname that reports Darwin.
-for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm sed sort tail tee; do
+for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm sed sort tail tee xargs; do
     ln -s "$(command -v "$tool")" "$WORK/bin/"
 done
 printf '#!/bin/sh\necho Darwin\n' | tee "$WORK/bin/uname" >"$WORK/bin/cc"

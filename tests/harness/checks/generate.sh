@@ -8,7 +8,7 @@ cd "$WORK" || exit
 mkdir -p src/error tests/upgrade/9.9.0
 cp -r "$ROOT"/{Cargo.toml,sql} .
 sed -i '0,/^version = .*/s//version = "9.10.0"/' Cargo.toml
-{ cat "$ROOT/src/sql.rs" && echo '"../sql/part.sql"'; } >src/sql.rs
+echo sql/part.sql >>sql/install_order.txt
 cat >released.sql <<'SQL'
 CREATE TABLE @extschema@.t (a int4);
 COMMENT ON COLUMN @extschema@.t.a IS 'It''s a column';
@@ -26,8 +26,7 @@ END $$;
 CREATE VIEW @extschema@.v AS SELECT 1 AS a;
 SQL
 cp released.sql sql/part.sql
-# An install script concatenates the files that src/sql.rs lists.
-grep -oP '"\.\./\Ksql/.*\.sql' src/sql.rs | xargs cat >tests/upgrade/9.9.0/idempotency--9.9.0.sql
+xargs cat <sql/install_order.txt >tests/upgrade/9.9.0/idempotency--9.9.0.sql
 cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
 SCRIPT=sql/idempotency--9.9.0--9.10.0.sql
 

@@ -17,8 +17,9 @@ released_library() {
         mkdir -p "$folder/source"
         released_git archive "$commit" | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
-        # Releases before 0.9.0 have no build script.
-        [ -e "$folder/source/scripts/link.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
+        # Releases before 0.14.0 call their build script link.rs, and those before 0.9.0 have none.
+        if [ -e "$folder/source/scripts/link.rs" ]; then cp "$folder/source/scripts/"{link,build}.rs; fi
+        [ -e "$folder/source/scripts/build.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
         # A distinct name keeps Cargo from confusing it with the current library or another release's.
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
