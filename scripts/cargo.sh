@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs cargo with Rust 1.95 or later. pgrx and cargo-pgrx declare Rust 1.96, but compile with 1.95.
+# Runs cargo with Rust 1.95 or later. This crate, pgrx and cargo-pgrx declare 1.96, but compile with 1.95.
 #
 #   scripts/cargo.sh build
 #   scripts/cargo.sh pgrx test pg18     needs cargo-pgrx on the PATH
