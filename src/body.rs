@@ -3,7 +3,7 @@
 
 use crate::error::{Error, Result};
 use crate::limits::{DEFAULT_BODY_BYTES, MAX_BODY_BYTES, MAX_BODY_LEVELS};
-use crate::pg::printed::printed;
+use crate::pg::jsonb::text_size;
 use crate::value::Json;
 use core::fmt::Display;
 
@@ -30,15 +30,15 @@ fn check(what: impl Display, json: Json<'_>, limit: usize, hint: &'static str) -
     if size > limit {
         return Err(Error::too_large(what, size, limit, hint));
     }
-    let printed = printed(json);
-    if printed.has_special_number {
+    let text = text_size::measure(json);
+    if text.has_special_number {
         return Err(Error::not_finite(what));
     }
-    if printed.bytes > limit {
-        return Err(Error::too_large_as_text(what, printed.bytes, limit, hint));
+    if text.bytes > limit {
+        return Err(Error::too_large_as_text(what, text.bytes, limit, hint));
     }
-    if printed.levels > MAX_BODY_LEVELS {
-        return Err(Error::too_deep(what, printed.levels));
+    if text.levels > MAX_BODY_LEVELS {
+        return Err(Error::too_deep(what, text.levels));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::grant::{self, Access, Scopes};
 use crate::identity;
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
-use crate::pg::{arrays, forward, setting};
+use crate::pg::{arrays, setting, srf};
 use crate::store::grants::CallerGrants;
 use crate::store::Store;
 use crate::value::{Text, Value};
@@ -26,7 +26,7 @@ fn idempotency_read_distributed<'a>(
     let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
     let scopes = [Access::Read, Access::Support, Access::Operate]
         .map(|access| granted_scopes(&caller, access, call.memory()));
-    store.with_distributed_queries(source, scopes, |queries| forward::rows_of(call, queries))
+    store.with_distributed_queries(source, scopes, |queries| srf::rows_of(call, queries))
 }
 
 /// Returns the scopes in which the caller has `access`, as a `text[]`, or NULL if that is every scope.

@@ -1,6 +1,9 @@
 //! Reads, builds and compares `jsonb` values in their binary form.
 
 mod read;
+pub mod text_size;
+#[cfg(any(test, feature = "pg_test"))]
+mod text_size_tests;
 mod write;
 
 pub use read::{key_order, Children, Node};

@@ -6,7 +6,7 @@
 //! `tests/life/reindex_under_load.sh` and the isolation test `reindex_beside_an_abandoned_key`). Locking the table for
 //! writing before the lookup would also work, but replays would then wait for CREATE INDEX.
 
-use crate::pg::versions;
+use crate::pg::compat;
 use pgrx::pg_sys::{self, Oid};
 
 /// Takes ACCESS SHARE on a table, until the end of the (sub)transaction.
@@ -105,7 +105,7 @@ fn indexes(table: Oid) -> Vec<Oid> {
 
 /// Whether this transaction holds a lock on a relation of this database.
 fn is_held(relation: Oid, mode: i32) -> bool {
-    versions::holds_lock(&tag(relation), mode)
+    compat::holds_lock(&tag(relation), mode)
 }
 
 fn tag(relation: Oid) -> pg_sys::LOCKTAG {

@@ -12,11 +12,11 @@ pub mod deferred;
 pub mod durability;
 #[macro_use]
 pub mod sql_function;
+pub mod compat;
 pub mod effects;
 mod error_report;
 pub mod errors;
 pub mod extension;
-pub mod forward;
 pub mod function;
 #[cfg(any(test, feature = "pg_test"))]
 mod hooks_tests;
@@ -25,20 +25,17 @@ pub mod locks;
 pub mod memory;
 pub mod numeric;
 pub mod planner;
-pub mod printed;
-#[cfg(any(test, feature = "pg_test"))]
-mod printed_tests;
 pub mod probe;
 pub mod random;
 pub mod roles;
 pub mod setting;
-pub mod shared;
+pub mod shmem;
 pub mod spi;
+pub mod srf;
 pub mod subtransaction;
 pub mod syscache;
 pub mod throttle;
 pub mod transaction;
 pub mod unguarded;
 pub mod values;
-pub mod versions;
 pub mod waiting;

@@ -74,7 +74,7 @@ impl<'a> Numeric<'a> {
     }
 
     /// The length of the server's text output, in bytes. `1e131071` takes ten bytes as a `numeric` and 131,072 as text.
-    pub fn printed(self) -> usize {
+    pub fn text_size(self) -> usize {
         if let Some(text) = self.special() {
             return text.len();
         }
@@ -181,7 +181,7 @@ pub mod tests {
 
     #[test]
     fn length_and_text_are_right_in_both_formats() {
-        for (number, printed, trimmed) in [
+        for (number, size, trimmed) in [
             ("0", 1, "0"),
             ("-0.00", 4, "0"),
             ("-1.50", 5, "-1.5"),
@@ -196,8 +196,8 @@ pub mod tests {
             let image = encode(number);
             let read = Numeric::of_image(&image);
             assert_eq!(
-                (read.printed(), read.trimmed_text().as_str()),
-                (printed, trimmed)
+                (read.text_size(), read.trimmed_text().as_str()),
+                (size, trimmed)
             );
         }
     }

@@ -1,7 +1,7 @@
 //! A function call as the planner presents it to a support function.
 
 use crate::pg::memory::allocator;
-use crate::pg::{syscache, versions};
+use crate::pg::{compat, syscache};
 use core::ffi::c_void;
 use pgrx::pg_sys::{self, CmdType, Datum, NodeTag, Oid};
 
@@ -90,7 +90,7 @@ unsafe extern "C-unwind" fn calls_function(node: *mut pg_sys::Node, function: *m
                 {
                     true
                 }
-                Some(_) => versions::walk(node, calls_function, function),
+                Some(_) => compat::walk(node, calls_function, function),
             }
         }
     })

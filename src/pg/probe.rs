@@ -1,6 +1,6 @@
 //! Finds the transaction that holds a key, with a dirty snapshot and without waiting.
 
-use crate::pg::{unguarded, values, versions};
+use crate::pg::{compat, unguarded, values};
 use crate::value::{Column, ColumnType, Value};
 use pgrx::pg_sys::{self, Oid, TransactionId};
 use std::ffi::CString;
@@ -84,7 +84,7 @@ fn look_up(
         // The index of a partitioned table has no entries, so only a plain table can be probed.
         let is_plain = (*(*heap).rd_rel).relkind as u8 == pg_sys::RELKIND_RELATION;
         let key = if is_plain {
-            pg_sys::ffi::pg_guard_ffi_boundary(|| versions::primary_key(heap))
+            pg_sys::ffi::pg_guard_ffi_boundary(|| compat::primary_key(heap))
         } else {
             Oid::INVALID
         };
@@ -267,7 +267,7 @@ impl Keys {
         // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
         // scan.
         unsafe {
-            let scan = versions::index_beginscan(table, index, snapshot, self.count);
+            let scan = compat::index_beginscan(table, index, snapshot, self.count);
             self.rescan(scan);
             scan
         }

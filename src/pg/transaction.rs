@@ -1,12 +1,12 @@
 //! Reads the transaction state, controls commits, and registers the transaction and subtransaction callbacks.
 
-mod first;
+mod precommit;
 
-pub use first::check_first;
+pub use precommit::check_first;
 
 use crate::pg::errors::{self, ErrorReport};
 use crate::pg::memory::{allocator, Memory};
-use crate::pg::{citus, setting, unguarded, versions};
+use crate::pg::{citus, compat, setting, unguarded};
 use core::cell::Cell;
 use core::ffi::{c_void, CStr};
 use core::ptr::null_mut;
@@ -72,7 +72,7 @@ fn ensure_wal_record() {
     unsafe {
         pg_sys::GetTopTransactionId();
         if pg_sys::XactLastRecEnd == 0 {
-            versions::log_noop();
+            compat::log_noop();
         }
     }
 }
@@ -225,7 +225,7 @@ unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument:
             | XactEvent::XACT_EVENT_ABORT
             | XactEvent::XACT_EVENT_PREPARE => {
                 IS_COMMIT_FORCED.set(false);
-                first::clear();
+                precommit::clear();
                 citus::clear_writes();
                 (callbacks.ended)();
             }

@@ -7,7 +7,7 @@
 //! and `wait_timeout_and_the_servers_own`.
 
 use crate::pg::errors::{self, RaisedError};
-use crate::pg::{citus, subtransaction, unguarded, versions};
+use crate::pg::{citus, compat, subtransaction, unguarded};
 use core::cell::{Cell, OnceCell};
 use core::ffi::c_int;
 use core::ptr::{addr_of, null_mut};
@@ -161,7 +161,7 @@ fn within(limit: Option<Duration>, wait: impl FnOnce()) -> WaitResult {
 
 /// Waits until a transaction ends, or until the limit passes (`None` for no limit).
 pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> WaitResult {
-    if versions::has_ended(transaction) {
+    if compat::has_ended(transaction) {
         return WaitResult::Ended;
     }
     // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits

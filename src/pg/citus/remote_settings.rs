@@ -4,7 +4,7 @@ use crate::pg::citus::metadata::is_installed;
 use crate::pg::citus::transaction::atomically;
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::spi::Connection;
-use crate::pg::{setting, shared};
+use crate::pg::{setting, shmem};
 use core::time::Duration;
 use pgrx::pg_sys;
 use std::ffi::CString;
@@ -51,7 +51,7 @@ pub fn limit_remote_waits<T, E>(
     // `timed_out` increments a counter in shared memory. Attaching to that memory starts a subtransaction, which is
     // fatal after a remote statement has failed, so attach before running `f`. If attaching fails, a remote timeout is
     // raised unchanged instead of as `timed_out()`.
-    let may_translate = is_our_limit && shared::words().is_ok();
+    let may_translate = is_our_limit && shmem::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
     let result = errors::translating(f, |error| {
         (may_translate && is_remote_timeout(error)).then(&timed_out)

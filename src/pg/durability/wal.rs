@@ -1,7 +1,7 @@
 //! Positions in the local write-ahead log. Call these functions on a primary only.
 
+use crate::pg::compat;
 use crate::pg::durability::horizon::widen;
-use crate::pg::versions;
 use pgrx::pg_sys::{self, XLogRecPtr};
 
 const PAGE: u64 = pg_sys::XLOG_BLCKSZ as u64;
@@ -66,7 +66,7 @@ pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
     unsafe {
         let lock = &raw mut (*pg_sys::MainLWLockArray.add(XACT_TRUNCATION_LOCK)).lock;
         pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_SHARED);
-        let oldest = widen(versions::oldest_clog_xid().into_inner(), next_xid);
+        let oldest = widen(compat::oldest_clog_xid().into_inner(), next_xid);
         let position = if (oldest..next_xid).contains(&widen(xid, next_xid)) {
             pg_sys::TransactionIdGetCommitLSN(xid.into())
         } else {

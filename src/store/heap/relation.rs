@@ -3,7 +3,7 @@
 use crate::identity::KeyValues;
 use crate::pg::memory::{allocator, Memory};
 use crate::pg::probe::Keys;
-use crate::pg::{unguarded, versions};
+use crate::pg::{compat, unguarded};
 use crate::store::heap::eligibility::ColumnNumbers;
 use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::{self, Oid};
@@ -143,7 +143,7 @@ impl Pair {
             if table.is_null() {
                 return None;
             }
-            let key = versions::primary_key(table);
+            let key = compat::primary_key(table);
             if key == Oid::INVALID {
                 unguarded::relation_close(table, no_lock);
                 return None;

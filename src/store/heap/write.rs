@@ -1,6 +1,6 @@
 //! Inserts and updates rows through the table access method, with the same steps as the executor.
 
-use crate::pg::{unguarded, values, versions};
+use crate::pg::{compat, unguarded, values};
 use crate::store::heap::relation::OpenTable;
 use crate::store::late_commit;
 use crate::value::Value;
@@ -269,7 +269,7 @@ pub unsafe fn update(
             unguarded::CheckCmdReplicaIdentity(table, pg_sys::CmdType::CMD_UPDATE);
             let slot = row(table, from, columns);
             let command = unguarded::GetCurrentCommandId(true);
-            let updated = versions::update(table, tid, slot, command);
+            let updated = compat::update(table, tid, slot, command);
             if updated.result == pg_sys::TM_Result::TM_Ok {
                 if updated.enter {
                     unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
@@ -322,7 +322,7 @@ mod contention {
             let key = (*open.index()).rd_id;
             let arbiters = pg_sys::lappend_oid(core::ptr::null_mut(), key);
             pg_sys::MemoryContextSwitchTo(before);
-            let is_free = versions::is_key_free(info, slot, state, arbiters);
+            let is_free = compat::is_key_free(info, slot, state, arbiters);
             pg_sys::ExecCloseIndices(info);
             pg_sys::FreeExecutorState(state);
             pg_sys::ExecDropSingleTupleTableSlot(slot);

@@ -2,7 +2,6 @@
 
 mod error_report;
 pub mod numeric;
-pub mod printed;
 
 pub mod errors {
     pub use super::error_report::ErrorReport;
@@ -55,6 +54,7 @@ pub mod memory {
 
 pub mod jsonb {
     mod read;
+    pub mod text_size;
     mod write;
 
     pub use read::{key_order, Children, Node};

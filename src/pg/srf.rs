@@ -3,7 +3,7 @@
 use crate::pg::call::FunctionCall;
 use crate::pg::composite::Altered;
 use crate::pg::spi::Connection;
-use crate::pg::{errors, versions};
+use crate::pg::{compat, errors};
 use crate::value::Value;
 use core::ffi::c_long;
 use core::ptr::{null, null_mut};
@@ -23,7 +23,7 @@ pub fn rows_of(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
     // The tuples are stored only if their column types match the result descriptor.
     unsafe {
         let result = (*call.frame).resultinfo.cast::<pg_sys::ReturnSetInfo>();
-        let types = |descriptor| versions::columns(descriptor).iter().map(|c| c.atttypid);
+        let types = |descriptor| compat::columns(descriptor).iter().map(|c| c.atttypid);
         for query in queries {
             let plan = pg_sys::SPI_prepare_cursor(
                 query.as_ptr(),

@@ -3,15 +3,15 @@
 #[pgrx::pg_schema]
 mod tests {
     use crate::json;
+    use crate::pg::jsonb::text_size::{measure, TextSize};
     use crate::pg::jsonb::{self, Node};
     use crate::pg::memory::Memory;
-    use crate::pg::printed::{printed, Printed};
     use crate::value::Json;
     use pgrx::prelude::*;
     use pgrx::AnyElement;
 
     /// Calls `check` for each value that a query returns, passing the size and text that the server computes for it.
-    fn each(values: &str, mut check: impl FnMut(Json<'_>, Printed, &str)) {
+    fn each(values: &str, mut check: impl FnMut(Json<'_>, TextSize, &str)) {
         let sql = format!(
             "SELECT j, octet_length(j::text)::bigint, pg_temp.levels(j)::bigint, j::text FROM ({values}) AS v (j)"
         );
@@ -26,7 +26,7 @@ mod tests {
                     let size: i64 = row.get(column).expect("a size").expect("not null");
                     usize::try_from(size).expect("a size")
                 };
-                let expected = Printed {
+                let expected = TextSize {
                     bytes: size(2),
                     levels: size(3),
                     has_special_number: false,
@@ -75,8 +75,8 @@ mod tests {
     #[pg_test]
     fn lengths_are_those_of_the_server() {
         setup();
-        let check = |json: Json<'_>, expected: Printed, text: &str| {
-            assert_eq!(printed(json), expected, "{text:.300}");
+        let check = |json: Json<'_>, expected: TextSize, text: &str| {
+            assert_eq!(measure(json), expected, "{text:.300}");
         };
         each(
             "SELECT pg_temp.any_json(3) FROM generate_series(1, 200)",

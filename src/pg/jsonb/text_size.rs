@@ -8,7 +8,7 @@ use crate::value::Json;
 
 /// The measurements of a `jsonb` value's text form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Printed {
+pub struct TextSize {
     /// The length of the text, in bytes.
     pub bytes: usize,
     /// The depth of nested arrays and objects.
@@ -18,9 +18,9 @@ pub struct Printed {
 }
 
 /// Computes the text length and nesting depth of a value, without building its text.
-pub fn printed(json: Json<'_>) -> Printed {
+pub fn measure(json: Json<'_>) -> TextSize {
     let root = Node::of(json);
-    let mut printed = Printed {
+    let mut size = TextSize {
         bytes: own_length(root),
         levels: usize::from(root.container().is_some()),
         has_special_number: is_special_number(root),
@@ -28,19 +28,19 @@ pub fn printed(json: Json<'_>) -> Printed {
     let (mut children, mut ancestors) = (root.children(), Vec::new());
     loop {
         while let Some((key, child)) = children.next() {
-            printed.bytes += escaped_length(key) + own_length(child);
-            printed.has_special_number |= is_special_number(child);
+            size.bytes += escaped_length(key) + own_length(child);
+            size.has_special_number |= is_special_number(child);
             if child.container().is_some() {
                 allocator::push(
                     &mut ancestors,
                     core::mem::replace(&mut children, child.children()),
                 );
-                printed.levels = printed.levels.max(ancestors.len() + 1);
+                size.levels = size.levels.max(ancestors.len() + 1);
             }
         }
         match ancestors.pop() {
             Some(siblings) => children = siblings,
-            None => return printed,
+            None => return size,
         }
     }
 }
@@ -56,7 +56,7 @@ fn own_length(node: Node<'_>) -> usize {
     match node {
         Node::Null | Node::Bool(true) => "true".len(),
         Node::Bool(false) => "false".len(),
-        Node::Number(number) => number.printed(),
+        Node::Number(number) => number.text_size(),
         Node::String(string) => 2 + escaped_length(string),
         Node::Array(array) => list(array.len()),
         Node::Object(object) => list(object.len()) + r#""": "#.len() * object.len(),
