@@ -84,7 +84,7 @@ const DEFAULT_VALUES: &str = "default_values";
 
 impl Contract {
     /// Parses a row of `operation_contract`, given as a JSON object. Fails if a column has an unexpected type.
-    pub fn of_row(row: Node<'_>) -> Result<Self, Error> {
+    pub fn from_row(row: Node<'_>) -> Result<Self, Error> {
         let contract: Contract = json::deserialize(row)?;
         let default_values = row
             .member(DEFAULT_VALUES.as_bytes())
@@ -167,7 +167,7 @@ mod tests {
 
     fn contract(row: &str) -> Contract {
         let row: serde_json::Value = serde_json::from_str(row).expect("an object");
-        Contract::of_row(json::serialize(&row).node()).expect("a contract")
+        Contract::from_row(json::serialize(&row).node()).expect("a contract")
     }
 
     #[pg_test]

@@ -16,7 +16,7 @@ pub enum Access {
 }
 
 impl Access {
-    pub fn named(name: &[u8]) -> Option<Self> {
+    pub fn from_name(name: &[u8]) -> Option<Self> {
         match name {
             b"use" => Some(Access::Use),
             b"read" => Some(Access::Read),
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn an_access_is_read_by_its_name() {
         let named =
-            ["use", "read", "support", "operate", "own"].map(|n| Access::named(n.as_bytes()));
+            ["use", "read", "support", "operate", "own"].map(|n| Access::from_name(n.as_bytes()));
         let [known @ .., unknown] = named;
         let all = [Access::Use, Access::Read, Access::Support, Access::Operate];
         assert_eq!((known, unknown), (all.map(Some), None));

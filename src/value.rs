@@ -75,7 +75,7 @@ pub struct Image<const N: usize>([u8; N]);
 
 impl<const N: usize> Image<N> {
     /// Builds a varlena by prefixing `content`, which must have `N - 4` bytes, with a header.
-    pub const fn of(content: &[u8]) -> Self {
+    pub const fn new(content: &[u8]) -> Self {
         assert!(content.len() + VARLENA_HEADER == N);
         let header = varlena_header(N);
         let mut image = [0; N];
@@ -102,7 +102,7 @@ impl<const N: usize> Image<N> {
 macro_rules! constant_text {
     ($content:literal) => {{
         static IMAGE: $crate::value::Image<{ $content.len() + $crate::value::VARLENA_HEADER }> =
-            $crate::value::Image::of($content.as_bytes());
+            $crate::value::Image::new($content.as_bytes());
         IMAGE.text()
     }};
 }
@@ -123,7 +123,7 @@ impl Json<'static> {
             ENTRY[2],
             ENTRY[3],
         ];
-        static NULL: Image<{ 8 + VARLENA_HEADER }> = Image::of(&CONTENT);
+        static NULL: Image<{ 8 + VARLENA_HEADER }> = Image::new(&CONTENT);
         Json(&NULL.0)
     }
 }

@@ -103,7 +103,7 @@ fn perform<'a>(
             returned,
             created_at,
         } => Outcome {
-            state: ReportedState::Of(RecordState::Completed),
+            state: ReportedState::Stored(RecordState::Completed),
             replayed: false,
             output: EffectOutput {
                 response: Some(returned),

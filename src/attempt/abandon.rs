@@ -13,7 +13,7 @@ use crate::store::Deadline;
 /// final outcome, or the state `unknown` if the attempt has not finished. Fails with 55P03 if the lease has not expired
 /// or `deadline` passes.
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
-    let attempts = AttemptStore::of(checked, deadline)?;
+    let attempts = AttemptStore::new(checked, deadline)?;
     for _ in 0..ROUNDS {
         let (found, is_current) = attempts.find_current(checked)?;
         let now = checked.store.now();
@@ -26,12 +26,12 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             ReportedState::Expired | ReportedState::Released => {}
             _ => return attempts.wait_until_durable(&found).map(|()| outcome),
         }
-        let state = AttemptState::of(&found);
+        let state = AttemptState::from_record(&found);
         let history = attempts.history_if(state.is_released())?;
         let has_checkpoint = found.details.recovery_point.is_some();
         let Some(abandoned) = state.abandon(has_checkpoint, &history) else {
             return Ok(Outcome {
-                state: ReportedState::Of(RecordState::Unknown),
+                state: ReportedState::Stored(RecordState::Unknown),
                 ..outcome
             });
         };
@@ -40,7 +40,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             completed_at: Some(now),
             ..RecordResult::PENDING
         };
-        let change = Change::of(&found, abandoned)
+        let change = Change::new(&found, abandoned)
             .with_result(result)
             .with_event(AttemptEvent::Abandoned, None);
         if attempts.update(&found, &change)?.is_some() {

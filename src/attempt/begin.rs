@@ -82,8 +82,8 @@ fn begin_or_find<'a>(
     options: &BeginOptions<'a>,
 ) -> Result<AttemptReport<'a>> {
     let store = &checked.store;
-    let call = KeyedCall::of(checked, checked.incoming(options.request), options.deadline)?;
-    let attempts = AttemptStore::of(checked, options.deadline)?;
+    let call = KeyedCall::new(checked, checked.incoming(options.request), options.deadline)?;
+    let attempts = AttemptStore::new(checked, options.deadline)?;
     attempts.require_not_reserved()?;
     let token = options.token.unwrap_or_else(random::uuid);
     for _ in 0..ROUNDS {
@@ -134,7 +134,7 @@ fn begin_or_find<'a>(
                 // The caller is retrying after a lost response. The commit that began the attempt may not be durable
                 // yet, and a synchronous commit of this transaction makes it so.
                 transaction::force_synchronous_commit();
-                let mut change = Change::of(&found, next);
+                let mut change = Change::new(&found, next);
                 // Reuse the stored provider key, even if the secret has changed since it was derived.
                 let key = attempts.provider_key(found.details.provider_key, false)?;
                 change.details.provider_key = Some(key);
@@ -186,7 +186,7 @@ impl<'a> AttemptStore<'_, 'a> {
             let age = now.saturating_sub(key_issued_at);
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
         };
-        let (state, created_at) = (AttemptState::of(found), found.record.created_at);
+        let (state, created_at) = (AttemptState::from_record(found), found.record.created_at);
         // A non-repeatable request can still be taken over if no earlier run called the provider, and a replaced
         // provider key restarts the `repeatable_for` period. Only the history shows either fact, so read it only if one
         // of them could change the decision.
@@ -273,7 +273,7 @@ impl<'a> AttemptStore<'_, 'a> {
         found: &AttemptRecord<'a>,
         next: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
-        let mut change = Change::of(found, next).with_event(AttemptEvent::TakenOver, None);
+        let mut change = Change::new(found, next).with_event(AttemptEvent::TakenOver, None);
         let key = self.provider_key(found.details.provider_key, false)?;
         change.details.provider_key = Some(key);
         let changed = self.update(found, &change)?;
@@ -287,7 +287,7 @@ impl<'a> AttemptStore<'_, 'a> {
         found: &AttemptRecord<'a>,
         next: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
-        let change = Change::of(found, next).with_event(AttemptEvent::Expired, None);
+        let change = Change::new(found, next).with_event(AttemptEvent::Expired, None);
         let changed = self.update(found, &change)?;
         Ok(changed.as_ref().map(unknown))
     }
@@ -301,7 +301,7 @@ impl<'a> AttemptStore<'_, 'a> {
 }
 
 fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
-    AttemptReport::for_observer(Outcome::of(&found.record), found, 0)
+    AttemptReport::for_observer(Outcome::from_record(&found.record), found, 0)
 }
 
 fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {

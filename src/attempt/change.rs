@@ -37,7 +37,7 @@ pub(super) struct Change<'a> {
 
 impl<'a> Change<'a> {
     /// Builds a change that moves the attempt to `next`, keeping its checkpoint and provider key.
-    pub fn of(found: &AttemptRecord<'a>, next: AttemptState) -> Self {
+    pub fn new(found: &AttemptRecord<'a>, next: AttemptState) -> Self {
         Change {
             result: RecordResult {
                 state: next.state,
@@ -87,7 +87,7 @@ pub(super) struct AttemptStore<'s, 'a> {
 }
 
 impl<'s, 'a> AttemptStore<'s, 'a> {
-    pub fn of(checked: &'s CheckedRequest<'a>, deadline: Deadline) -> Result<Self> {
+    pub fn new(checked: &'s CheckedRequest<'a>, deadline: Deadline) -> Result<Self> {
         Ok(AttemptStore {
             store: &checked.store,
             identity: checked.identity()?,
@@ -234,7 +234,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                     identity.request_key(),
                 ];
                 let secret = self.store.secret(self.deadline)?;
-                let key = provider_key::of(&secret, &parts, stored.map(Text::bytes));
+                let key = provider_key::derive(&secret, &parts, stored.map(Text::bytes));
                 Ok(self.memory.text(key.as_bytes()))
             }
         }
@@ -281,7 +281,7 @@ pub(super) fn replay_end<'a>(
         body::admit_compared("response", response)?;
     }
     if result::has_ended_as(checked, &found.record, result) {
-        let outcome = Outcome::of(&found.record);
+        let outcome = Outcome::from_record(&found.record);
         Ok(Decision::Report(AttemptReport::for_worker(outcome, found)))
     } else {
         Err(Error::EndedDifferently)

@@ -96,7 +96,7 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
 /// Returns the scopes to which the caller has `operate` access, or `None` if it has that access to every scope. Fails
 /// with 42501 if it has that access to no scope.
 fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<Vec<Text<'a>>>> {
-    let caller = CallerGrants::of_current_user(store.installation(), memory)?;
+    let caller = CallerGrants::for_current_user(store.installation(), memory)?;
     let mut grants = caller.grants.iter();
     if caller.free
         || grants.any(|grant| grant.access == Access::Operate && grant.scopes == Scopes::Every)
@@ -136,7 +136,7 @@ fn take_over<'a>(
         let Identity::Request { operation, .. } = identity else {
             continue;
         };
-        let contract = contracts::of(store.installation(), memory, operation)?;
+        let contract = contracts::lookup(store.installation(), memory, operation)?;
         let attempts = AttemptStore {
             store,
             identity,

@@ -55,7 +55,7 @@ fn find<'a>(
     access: Access,
     sees_request: bool,
 ) -> Result<Option<AttemptReport<'a>>> {
-    let attempts = AttemptStore::of(checked, Deadline::NEVER)?;
+    let attempts = AttemptStore::new(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
         return checked.admit_key().map(|()| None);
     };

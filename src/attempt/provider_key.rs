@@ -10,7 +10,7 @@ const BLOCK: usize = 64;
 
 /// Returns the provider key for `identity` (scope, operation and request key). To derive a replacement that differs
 /// from an existing key, pass that key as `replaced`.
-pub(super) fn of(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
+pub(super) fn derive(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
     let mut message = Vec::with_capacity(2 * BLOCK);
     for part in identity.iter().copied().chain(replaced) {
         // Prefix each value with its length, so that ("ab", "c") and ("a", "bc") produce different HMAC inputs.
@@ -66,9 +66,9 @@ mod tests {
     fn a_key_is_the_same_as_in_0_1_0() {
         // These values come from a 0.1.0 database. If the derivation changed, a provider would treat a retry as new.
         let secret = 0xe872_8812_6054_47f2_92ad_6648_4712_b7ac_u128.to_be_bytes();
-        let first = of(&secret, &[b"shop", b"charge:v1", b"a-pending"], None);
+        let first = derive(&secret, &[b"shop", b"charge:v1", b"a-pending"], None);
         assert_eq!(first, "e5bb23cf-5199-8642-be2a-360c092c2fab");
-        let next = of(
+        let next = derive(
             &secret,
             &[b"shop", b"charge:v1", b"a-pending"],
             Some(first.as_bytes()),
@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_key_is_stable_and_differs_between_identities() {
-        let key = |secret: u8, identity: &[&[u8]], replaced| of(&[secret; 16], identity, replaced);
+        let key =
+            |secret: u8, identity: &[&[u8]], replaced| derive(&[secret; 16], identity, replaced);
         let first = key(1, &[b"s", b"o:v1", b"k"], None);
         assert_eq!(first.len(), 36);
         assert!(first.bytes().all(|c| c == b'-' || c.is_ascii_hexdigit()));

@@ -82,7 +82,7 @@ fn reconcile<'a>(
     reconciliation: &Reconciliation<'a>,
 ) -> Result<AttemptReport<'a>> {
     let now = || checked.store.now();
-    let attempts = AttemptStore::of(checked, reconciliation.deadline)?;
+    let attempts = AttemptStore::new(checked, reconciliation.deadline)?;
     let state = match reconciliation.verdict {
         ReconcileVerdict::Completed => RecordState::Completed,
         ReconcileVerdict::Refused => RecordState::Refused,
@@ -103,7 +103,7 @@ fn reconcile<'a>(
     let report = attempts.decide(None, |found| {
         let token = found.details.token;
         let needs_history = token.is_none() || reconciliation.expected.or(token) != token;
-        let transition = AttemptState::of(found).reconcile(
+        let transition = AttemptState::from_record(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
             found.details.recovery_point.is_some(),
@@ -113,7 +113,7 @@ fn reconcile<'a>(
         let Transition::Becomes(next, event) = transition else {
             return replay_end(found, checked, result);
         };
-        let mut change = Change::of(found, next).with_event(event, Some(reconciliation.note));
+        let mut change = Change::new(found, next).with_event(event, Some(reconciliation.note));
         if next.is_released() {
             let key = attempts.provider_key(found.details.provider_key, replaces_key)?;
             change.details.provider_key = Some(key);

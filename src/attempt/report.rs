@@ -113,7 +113,7 @@ impl AttemptReport<'_> {
     /// The report that `renew_attempt` returns if the record no longer exists, as after a purge.
     pub const GONE: AttemptReport<'static> = AttemptReport {
         outcome: Outcome {
-            state: ReportedState::Of(RecordState::Gone),
+            state: ReportedState::Stored(RecordState::Gone),
             replayed: false,
             output: EffectOutput {
                 response: None,

@@ -58,7 +58,7 @@ pub(super) enum ReconcileVerdict {
 }
 
 impl AttemptState {
-    pub fn of(attempt: &AttemptRecord<'_>) -> Self {
+    pub fn from_record(attempt: &AttemptRecord<'_>) -> Self {
         AttemptState {
             state: attempt.record.state,
             number: attempt.details.number,

@@ -145,7 +145,7 @@ fn fail_attempt<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    let worker = Worker::of(&checked, token)?;
+    let worker = Worker::new(&checked, token)?;
     let note = checks::check_note(note)?;
     if http_status.is_some()
         && !checked
@@ -167,7 +167,7 @@ fn attempt_may_have_acted<'a>(
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     let Worker {
         attempts, token, ..
-    } = Worker::of(&checked, token)?;
+    } = Worker::new(&checked, token)?;
     let may_have_acted = match attempts.store.find_attempt(attempts.identity)? {
         Some(found) if found.details.token == Some(token) => {
             (attempts.history_if(true)?).has_unsettled_run_before(found.details.number, token)
@@ -186,7 +186,7 @@ fn act_as_worker<'a>(
     act: impl FnOnce(&Worker<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    pack(call, &checked, &act(&Worker::of(&checked, token)?)?)
+    pack(call, &checked, &act(&Worker::new(&checked, token)?)?)
 }
 
 /// The validated arguments of a call that passes a fencing token. The token may be old, so each method compares it with
@@ -198,11 +198,14 @@ struct Worker<'o, 'a> {
 }
 
 impl<'o, 'a> Worker<'o, 'a> {
-    fn of(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
+    fn new(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
         Ok(Worker {
             checked,
             token: *identity::require("token", token)?,
-            attempts: AttemptStore::of(checked, arguments::deadline_for(&checked.contract, None)?)?,
+            attempts: AttemptStore::new(
+                checked,
+                arguments::deadline_for(&checked.contract, None)?,
+            )?,
         })
     }
 
@@ -213,9 +216,10 @@ impl<'o, 'a> Worker<'o, 'a> {
     /// Extends the lease to `lease` microseconds from now.
     fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
         self.decide_or_report(|found| {
-            let next = AttemptState::of(found).renew(self.token, self.now().saturating_add(lease));
+            let next = AttemptState::from_record(found)
+                .renew(self.token, self.now().saturating_add(lease));
             let outcome = Outcome::acquired(found.record.created_at);
-            Ok(next.map(|next| Decision::Change(Change::of(found, next), outcome)))
+            Ok(next.map(|next| Decision::Change(Change::new(found, next), outcome)))
         })
     }
 
@@ -230,13 +234,13 @@ impl<'o, 'a> Worker<'o, 'a> {
         transaction::force_synchronous_commit();
         self.decide(|found| {
             let until = self.now().saturating_add(lease);
-            let next = AttemptState::of(found).checkpoint(self.token, until)?;
-            let mut change = Change::of(found, next);
+            let next = AttemptState::from_record(found).checkpoint(self.token, until)?;
+            let mut change = Change::new(found, next);
             change.details.recovery_point = Some(recovery_point);
             change.details.recovery_data = recovery_data;
             let outcome = match next.state {
                 RecordState::Pending => Outcome::acquired(found.record.created_at),
-                _ => Outcome::of(&found.record),
+                _ => Outcome::from_record(&found.record),
             };
             Ok(Decision::Change(change, outcome))
         })
@@ -253,26 +257,25 @@ impl<'o, 'a> Worker<'o, 'a> {
         let http_status = arguments::check_http_status(http_status)?;
         let contract = &self.checked.contract;
         let result = finished(state, response, http_status, self.now());
-        let report =
-            self.decide(
-                |found| match AttemptState::of(found).finish(self.token, state)? {
-                    Transition::Becomes(next, event) => {
-                        self.attempts.require_durable(self.token)?;
-                        arguments::check_response(contract, response)?;
-                        arguments::require_final_status(
-                            contract,
-                            http_status,
-                            Error::transient_attempt,
-                        )?;
-                        let change = Change::of(found, next)
-                            .with_result(result::stored(self.checked, result))
-                            .with_event(event, None);
-                        let outcome = performed(result, Some(found.record.created_at));
-                        Ok(Decision::Change(change, outcome))
-                    }
-                    Transition::HasEnded => replay_end(found, self.checked, result),
-                },
-            )?;
+        let report = self.decide(|found| {
+            match AttemptState::from_record(found).finish(self.token, state)? {
+                Transition::Becomes(next, event) => {
+                    self.attempts.require_durable(self.token)?;
+                    arguments::check_response(contract, response)?;
+                    arguments::require_final_status(
+                        contract,
+                        http_status,
+                        Error::transient_attempt,
+                    )?;
+                    let change = Change::new(found, next)
+                        .with_result(result::stored(self.checked, result))
+                        .with_event(event, None);
+                    let outcome = performed(result, Some(found.record.created_at));
+                    Ok(Decision::Change(change, outcome))
+                }
+                Transition::HasEnded => replay_end(found, self.checked, result),
+            }
+        })?;
         if !report.outcome.replayed {
             count::performed(self.checked.operation, state);
         }
@@ -294,9 +297,9 @@ impl<'o, 'a> Worker<'o, 'a> {
         found: &AttemptRecord<'a>,
         note: Option<Text<'a>>,
     ) -> Result<(Decision<'a>, Option<Text<'a>>)> {
-        let next = AttemptState::of(found).mark_unknown(self.token, self.now())?;
+        let next = AttemptState::from_record(found).mark_unknown(self.token, self.now())?;
         self.attempts.require_durable(self.token)?;
-        let change = Change::of(found, next).with_event(AttemptEvent::MarkedUnknown, note);
+        let change = Change::new(found, next).with_event(AttemptEvent::MarkedUnknown, note);
         let outcome = performed(change.result, Some(found.record.created_at));
         let history = (self.attempts).history_if(found.record.state == RecordState::Unknown)?;
         // Use the latest `MarkedUnknown` entry for this token. There can be several if the record was restored from a
@@ -327,7 +330,7 @@ impl<'o, 'a> Worker<'o, 'a> {
         event: AttemptEvent,
         note: Option<Text<'a>>,
     ) -> Result<Decision<'a>> {
-        let next = AttemptState::of(found).release(self.token)?;
+        let next = AttemptState::from_record(found).release(self.token)?;
         if event == AttemptEvent::Retried {
             if !self.checked.contract.repeatable {
                 return Err(Error::NotRepeatable);
@@ -336,7 +339,7 @@ impl<'o, 'a> Worker<'o, 'a> {
             // attempt's record has been committed.
             self.attempts.require_durable(self.token)?;
         }
-        let change = Change::of(found, next).with_event(event, note);
+        let change = Change::new(found, next).with_event(event, note);
         Ok(Decision::Change(change, released(found)))
     }
 

@@ -81,7 +81,7 @@ fn an_identity_is_converted_to_text() {
 
 #[test]
 fn the_parts_of_an_identity_stay_separate() {
-    let of = |scope, request_key| {
+    let identity = |scope, request_key| {
         Identity::Request {
             scope: text(scope),
             operation: text("o:v1"),
@@ -89,8 +89,8 @@ fn the_parts_of_an_identity_stay_separate() {
         }
         .to_owned()
     };
-    assert_ne!(of("a", "bo:v1c"), of("ao:v1b", "c"));
-    assert_ne!(of("", "s"), of("s", ""));
+    assert_ne!(identity("a", "bo:v1c"), identity("ao:v1b", "c"));
+    assert_ne!(identity("", "s"), identity("s", ""));
 }
 
 #[test]

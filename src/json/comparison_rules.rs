@@ -25,7 +25,7 @@ pub enum ComparisonRules {
 }
 
 impl ComparisonRules {
-    pub(super) fn of_version(version: u32) -> Option<Self> {
+    pub(super) fn from_version(version: u32) -> Option<Self> {
         match version {
             1 => Some(ComparisonRules::One),
             2 => Some(ComparisonRules::Two),
@@ -98,7 +98,7 @@ impl Comparison {
         let current = self.defaults.as_ref().map(OwnedJson::node);
         let merged = before.defaults.as_ref().map(|before| {
             let added = current.map_or(Defaults::None, Defaults::Add);
-            View::of(before.node()).with_defaults(added).to_json()
+            View::new(before.node()).with_defaults(added).to_json()
         });
         Comparison::new(
             self.ignored.clone(),
@@ -133,7 +133,7 @@ impl Comparison {
             version: self.rules as u32,
             ignored: (!ignored.is_empty()).then(|| ignored.to_vec()),
             digest: matches!(mode, StorageMode::Redacted | StorageMode::Digest)
-                .then(|| digest::of(self.normalise(request), identity)),
+                .then(|| digest::compute(self.normalise(request), identity)),
             digest_scope: None,
             nothing: (mode == StorageMode::Nothing).then_some(true),
         });
@@ -160,8 +160,8 @@ mod tests {
     fn a_digest_is_bound_to_its_identity() {
         let value = parse("1");
         assert_ne!(
-            digest::of(View::of(value), &[b"a", b"b"]),
-            digest::of(View::of(value), &[b"ab", b""])
+            digest::compute(View::new(value), &[b"a", b"b"]),
+            digest::compute(View::new(value), &[b"ab", b""])
         );
     }
 }

@@ -207,7 +207,7 @@ mod tests {
     use crate::json::tests::{nested, parse};
 
     fn differences(root: &str, stored: Node<'_>, incoming: Node<'_>) -> Vec<Difference> {
-        super::differences(root, View::of(stored), View::of(incoming))
+        super::differences(root, View::new(stored), View::new(incoming))
     }
 
     fn detail(root: &str, stored: &str, incoming: &str) -> String {

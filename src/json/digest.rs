@@ -15,7 +15,7 @@ enum Remaining<'a> {
 
 /// Returns the SHA-256, in hexadecimal, of `identity` (scope, operation and request key) and the canonical form of
 /// `value`. For one `identity`, equal values have equal digests.
-pub fn of(value: View<'_>, identity: &[&[u8]]) -> String {
+pub fn compute(value: View<'_>, identity: &[&[u8]]) -> String {
     let mut hash = Sha256::new();
     for part in identity {
         text(&mut hash, b'i', part);
@@ -78,7 +78,8 @@ mod tests {
 
     #[test]
     fn digests_are_those_that_0_1_0_stored() {
-        let digest = |key: &[u8], text| of(View::of(parse(text)), &[b"shop", b"digest:v1", key]);
+        let digest =
+            |key: &[u8], text| compute(View::new(parse(text)), &[b"shop", b"digest:v1", key]);
         assert_eq!(
             digest(
                 b"d-1",
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn exponent_notation_does_not_change_the_digest() {
-        let digest = |text: &str| of(View::of(parse(text)), &[]);
+        let digest = |text: &str| compute(View::new(parse(text)), &[]);
         for (short, full) in [
             ("12e3000", format!("12{}", "0".repeat(3000))),
             ("-1e1024", format!("-1{}", "0".repeat(1024))),
@@ -111,7 +112,7 @@ mod tests {
 
     #[test]
     fn only_equal_values_have_equal_digests() {
-        let digest = |text| of(View::of(parse(text)), &[]);
+        let digest = |text| compute(View::new(parse(text)), &[]);
         assert_eq!(digest(r#"{"a":1,"b":[2]}"#), digest(r#"{"b":[2],"a":1}"#));
         let values = [
             "null",

@@ -82,7 +82,7 @@ impl Paths {
 
     /// Returns the branch for the top level of a value, which contains all paths. Returns `None` if the set is empty.
     pub fn root(&self) -> Option<Branch<'_>> {
-        Branch::of(&self.sorted, 0)
+        Branch::new(&self.sorted, 0)
     }
 }
 
@@ -110,7 +110,7 @@ pub struct Branch<'a> {
 }
 
 impl<'a> Branch<'a> {
-    fn of(sorted: &'a [Vec<Step>], depth: usize) -> Option<Self> {
+    fn new(sorted: &'a [Vec<Step>], depth: usize) -> Option<Self> {
         (!sorted.is_empty()).then_some(Branch { sorted, depth })
     }
 
@@ -150,7 +150,7 @@ impl<'a> Branch<'a> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
         let rest = &self.sorted[self.sorted.partition_point(|steps| order(steps).is_lt())..];
         let length = rest.partition_point(|steps| order(steps).is_eq());
-        Self::of(&rest[..length], self.depth + 1)
+        Self::new(&rest[..length], self.depth + 1)
     }
 }
 

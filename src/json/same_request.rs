@@ -31,7 +31,7 @@ impl RecordedComparison {
             digest_scope,
             nothing,
         } = deserialize(column).ok()?;
-        let rules = ComparisonRules::of_version(version)?;
+        let rules = ComparisonRules::from_version(version)?;
         let path = match rules {
             ComparisonRules::One => Path::parse_literally,
             ComparisonRules::Two => Path::parse,
@@ -61,7 +61,7 @@ impl RecordedComparison {
         if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
             *scope = original.as_bytes();
         }
-        digest::of(self.comparison.normalise(incoming), &identity) == digest
+        digest::compute(self.comparison.normalise(incoming), &identity) == digest
     }
 }
 

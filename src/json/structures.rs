@@ -36,7 +36,7 @@ pub fn with_member(object: &OwnedJson, key: &str, value: Node<'_>) -> OwnedJson 
         writer.value(value);
         writer.end();
     });
-    View::of(object.node())
+    View::new(object.node())
         .with_defaults(Defaults::Add(member.node()))
         .to_json()
 }

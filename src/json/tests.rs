@@ -34,7 +34,7 @@ pub fn nested(levels: usize, key: Option<&str>, leaf: &str) -> Node<'static> {
 }
 
 fn same(a: Node<'_>, b: &str) -> bool {
-    View::of(a).equals(&View::of(parse(b)))
+    View::new(a).equals(&View::new(parse(b)))
 }
 
 fn paths(texts: &[&str]) -> Paths {
@@ -48,7 +48,7 @@ fn removed(texts: &[&str], from: &str) -> Node<'static> {
 
 fn left(request: &str, defaults: &str) -> Node<'static> {
     leak(
-        View::of(parse(request))
+        View::new(parse(request))
             .with_defaults(Defaults::Omit(parse(defaults)))
             .to_json(),
     )
@@ -64,7 +64,7 @@ fn only_the_target_of_a_path_is_removed() {
 #[test]
 fn one_value_differs_from_itself_without_a_path() {
     let (value, ignored) = (parse(r#"{"a": 1}"#), paths(&["/a"]));
-    assert!(!View::without(value, &ignored).equals(&View::of(value)));
+    assert!(!View::without(value, &ignored).equals(&View::new(value)));
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_star_inside_an_array_of_the_defaults_is_a_name() {
 #[test]
 fn defaults_are_added_at_any_depth() {
     let defaults = parse(r#"{"a":{"b":9,"c":[1,{"d":2}]},"n":7,"z":0}"#);
-    let view = View::of(parse(r#"{"a":{"b":1},"n":null}"#)).with_defaults(Defaults::Add(defaults));
+    let view = View::new(parse(r#"{"a":{"b":1},"n":null}"#)).with_defaults(Defaults::Add(defaults));
     assert!(same(
         view.to_json().node(),
         r#"{"a":{"b":1,"c":[1,{"d":2}]},"n":null,"z":0}"#
@@ -196,6 +196,6 @@ fn defaults_are_added_at_any_depth() {
 #[test]
 fn deep_defaults_do_not_overflow() {
     let defaults = nested(50_000, Some("a"), "1");
-    let view = View::of(defaults).with_defaults(Defaults::Omit(defaults));
+    let view = View::new(defaults).with_defaults(Defaults::Omit(defaults));
     assert!(same(view.to_json().node(), "{}"));
 }

@@ -43,7 +43,7 @@ pub enum Defaults<'a> {
 
 impl<'a> View<'a> {
     /// Returns a view that shows the value unchanged.
-    pub fn of(node: Node<'a>) -> Self {
+    pub fn new(node: Node<'a>) -> Self {
         View {
             node,
             paths: Vec::new(),
@@ -57,7 +57,7 @@ impl<'a> View<'a> {
     pub fn without(node: Node<'a>, paths: &'a Paths) -> Self {
         View {
             paths: Vec::from_iter(paths.root()),
-            ..View::of(node)
+            ..View::new(node)
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> View<'a> {
         };
         match self.descend(node, |paths| paths.element(index)) {
             Some(element) => element.with_defaults(default.map_or(Defaults::None, Defaults::Omit)),
-            None => View::of(Node::Null),
+            None => View::new(Node::Null),
         }
     }
 
@@ -135,11 +135,11 @@ impl<'a> View<'a> {
         node: Node<'a>,
         follow: impl Fn(Branch<'a>) -> [Option<Branch<'a>>; 2],
     ) -> Option<View<'a>> {
-        let mut child = View::of(node);
+        let mut child = View::new(node);
         child.redacts = self.redacts;
         for paths in self.paths.iter().copied().flat_map(follow).flatten() {
             if paths.is_target() {
-                return self.redacts.then(|| View::of(REDACTED));
+                return self.redacts.then(|| View::new(REDACTED));
             }
             if node.container().is_some() {
                 allocator::push(&mut child.paths, paths);
@@ -236,7 +236,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
             allocator::push(open, (member.children(), default));
             true
         }
-        _ => member.equals(&View::of(default)),
+        _ => member.equals(&View::new(default)),
     };
     let mut open = Vec::new();
     if !check(key, member, default, &mut open) {

@@ -23,10 +23,10 @@ fn idempotency_read_distributed<'a>(
 ) -> Result<Datum> {
     let source = identity::require("source", source)?;
     let store = Store::open(call.function(), call.memory())?;
-    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
     let scopes = [Access::Read, Access::Support, Access::Operate]
         .map(|access| granted_scopes(&caller, access, call.memory()));
-    store.with_distributed_queries(source, scopes, |queries| srf::rows_of(call, queries))
+    store.with_distributed_queries(source, scopes, |queries| srf::return_queries(call, queries))
 }
 
 /// Returns the scopes in which the caller has `access`, as a `text[]`, or NULL if that is every scope.

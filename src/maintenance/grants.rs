@@ -22,7 +22,7 @@ fn idempotency_has_access<'a>(
     scope: Option<Text<'a>>,
 ) -> Result<Datum> {
     let access = identity::require("access", access)?;
-    let access = Access::named(access.bytes()).ok_or(Error::InvalidAccess)?;
+    let access = Access::from_name(access.bytes()).ok_or(Error::InvalidAccess)?;
     let has = permission::has_access(call, access, scope)?;
     Ok(call.value(Value::Bool(has)))
 }

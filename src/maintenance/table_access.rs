@@ -23,7 +23,7 @@ fn idempotency_last_table_access(call: &FunctionCall<'_>) -> Result<Datum> {
 fn idempotency_table_access(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |text: &str| Value::Text(call.memory().text(text.as_bytes()));
     let store = Store::open(call.function(), call.memory())?;
-    let rows: Vec<_> = access_path::of_tables(&store)?
+    let rows: Vec<_> = access_path::for_all_tables(&store)?
         .into_iter()
         .map(|path| {
             let access = if path.obstacle.is_none() {

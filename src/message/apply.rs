@@ -140,7 +140,7 @@ fn perform<'a>(
     on_error: OnError,
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
-    let mut search = FailureSearch::over(new.len());
+    let mut search = FailureSearch::new(new.len());
     let mut retried = None;
     while let Some(range) = search.next() {
         let first = range.start;
@@ -289,7 +289,8 @@ fn run_range<'a>(
 
 /// Resolves `function` as a per-message or set-based effect.
 fn resolve(function: Oid) -> Result<(EffectFunction, EffectSignature)> {
-    let with = |signature| EffectFunction::of(function, signature).map(|found| (found, signature));
+    let with =
+        |signature| EffectFunction::lookup(function, signature).map(|found| (found, signature));
     with(EffectSignature::One)
         .or_else(|_| with(EffectSignature::Set))
         .map_err(|unsuitable| match unsuitable {

@@ -90,7 +90,7 @@ fn classify<'a>(
     let stored = allocator::collect(
         records
             .iter()
-            .map(|record| Some(StoredComparison::of(&record.as_ref()?.request))),
+            .map(|record| Some(StoredComparison::new(&record.as_ref()?.request))),
     );
     let decide = |(n, delivery): (usize, &Delivery<'a>)| {
         if failed[first[n]].is_some() {

@@ -38,7 +38,7 @@ pub struct FailureSearch {
 }
 
 impl FailureSearch {
-    pub fn over(count: usize) -> Self {
+    pub fn new(count: usize) -> Self {
         FailureSearch {
             count,
             next: 0..count,
@@ -123,7 +123,7 @@ mod tests {
         is_identified: bool,
     ) -> (Vec<usize>, Vec<usize>, usize) {
         let (mut applied, mut failed, mut tried) = (vec![], vec![], 0);
-        let mut search = FailureSearch::over(count);
+        let mut search = FailureSearch::new(count);
         while let Some(range) = search.next() {
             let first = range.clone().find(|n| failing.contains(n));
             tried += match first {
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn ranges_narrow_after_the_eighth_failure_and_then_double() {
-        let mut search = FailureSearch::over(100);
+        let mut search = FailureSearch::new(100);
         for failed in 0..8 {
             assert_eq!(search.next(), Some(failed..100));
             while search.record_failure(None).is_none() {}
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn the_search_ends_despite_intermittent_failures() {
-        let mut search = FailureSearch::over(10);
+        let mut search = FailureSearch::new(10);
         assert_eq!(search.record_failure(Some(7)), None);
         assert_eq!(search.next(), Some(0..7));
         assert_eq!(search.record_failure(Some(3)), None);
@@ -200,7 +200,7 @@ mod tests {
         search.record_success();
         assert_eq!(search.next(), None);
         // Bisection narrows the failure to the first two messages, but both then succeed.
-        let mut search = FailureSearch::over(4);
+        let mut search = FailureSearch::new(4);
         assert_eq!(search.record_failure(None), None);
         assert_eq!(search.record_failure(None), None);
         search.record_success();

@@ -30,7 +30,7 @@ pub struct KeyedCall<'a> {
 
 impl<'a> KeyedCall<'a> {
     /// Builds a call from a validated scope, operation and request key. Fails like [`CheckedRequest::identity`].
-    pub fn of(
+    pub fn new(
         checked: &CheckedRequest<'a>,
         incoming: IncomingRequest<'a>,
         deadline: Deadline,

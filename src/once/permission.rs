@@ -38,7 +38,7 @@ pub fn open<'a>(
     scope: impl FnOnce() -> Vec<u8>,
 ) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
-    let permit = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
     if !permit.free {
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
@@ -57,7 +57,7 @@ pub fn open<'a>(
 /// `access`.
 pub fn open_for_any_scope<'a>(call: &FunctionCall<'a>, access: Access) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
-    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
     if !caller.free && caller.grants.iter().all(|grant| grant.access != access) {
         return Err(Error::Scope);
     }
@@ -71,7 +71,7 @@ pub fn has_access(
     scope: Option<Text<'_>>,
 ) -> Result<bool> {
     let store = Store::open(call.function(), call.memory())?;
-    let permit = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
     Ok(permit.free
         || match scope {
             None => grant::permits_all(&permit.grants, access),
@@ -85,7 +85,7 @@ pub fn has_access(
 /// Whether any of the caller's grants takes its scope from a configuration parameter.
 pub fn depends_on_setting(call: &FunctionCall<'_>) -> Result<bool> {
     let store = Store::open(call.function(), call.memory())?;
-    let caller = CallerGrants::of_current_user(store.installation(), call.memory())?;
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
     let mut grants = caller.grants.iter();
     Ok(grants.any(|grant| matches!(grant.scopes, Scopes::Setting(_))))
 }
@@ -96,5 +96,5 @@ pub fn contract_of<'a>(
     store: &Store<'a>,
     operation: Operation<'a>,
 ) -> Result<Rc<Contract>> {
-    contracts::of(store.installation(), call.memory(), operation.name())
+    contracts::lookup(store.installation(), call.memory(), operation.name())
 }

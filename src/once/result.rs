@@ -74,7 +74,7 @@ pub fn is_finished_as(record: &Record<'_>, result: &RecordResult<'_>) -> bool {
 /// Builds the outcome of the call that ran the effect and produced `result`, with `replayed` set to false.
 pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outcome<'a> {
     Outcome {
-        state: ReportedState::Of(result.state),
+        state: ReportedState::Stored(result.state),
         replayed: false,
         output: result.output,
         created_at,
@@ -86,7 +86,7 @@ pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outco
 /// `now`, unless this transaction has reserved the key or is running its effect.
 pub fn found<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
     if unfinished::is_busy() && unfinished::is_open(&identity.to_owned()).is_some() {
-        Outcome::of(record)
+        Outcome::from_record(record)
     } else {
         Outcome::at(record, now)
     }

@@ -90,7 +90,7 @@ unsafe fn construct<'a, 'v>(
 ///
 /// # Safety
 /// `datum` is a non-null array of texts that lives as long as `'a`.
-pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
+pub unsafe fn read_texts<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
     // SAFETY: the caller guarantees a non-null `text[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, TEXT, |element| {
@@ -103,7 +103,7 @@ pub unsafe fn texts_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
 ///
 /// # Safety
 /// `datum` is a non-null array of jsonbs that lives as long as `'a`.
-pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
+pub unsafe fn read_jsons<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
     // SAFETY: the caller guarantees a non-null `jsonb[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, JSONB, |element| {
@@ -116,7 +116,7 @@ pub unsafe fn jsons_of<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
 ///
 /// # Safety
 /// `datum` is a non-null array of bigints that lives as long as `'a`.
-pub unsafe fn bigints_of<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {
+pub unsafe fn read_bigints<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {
     // SAFETY: the caller guarantees a non-null `bigint[]` that lives as long as `'a`.
     unsafe { deconstruct(memory, datum, BIGINT, |element| element.value() as i64) }
 }

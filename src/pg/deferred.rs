@@ -273,7 +273,7 @@ unsafe fn collect(
         seen.push(oid);
         for trigger in all(pg_sys::CopyTriggerDesc((*table).trigdesc)) {
             if trigger.tgdeferrable && !is_harmless(trigger) {
-                into.push(Deferrable::of(oid, trigger));
+                into.push(Deferrable::lookup(oid, trigger));
             }
             if cascades(trigger) {
                 let lock = pg_sys::AccessShareLock as i32;
@@ -331,7 +331,7 @@ impl Deferrable {
     ///
     /// # Safety
     /// `trigger` belongs to `table`.
-    unsafe fn of(table: Oid, trigger: &Trigger) -> Self {
+    unsafe fn lookup(table: Oid, trigger: &Trigger) -> Self {
         // SAFETY: the caller guarantees that `trigger` belongs to `table`. Each lookup returns a NUL-terminated name,
         // or null if the object was dropped concurrently.
         unsafe {

@@ -37,7 +37,7 @@ enum Level {
 impl Level {
     /// Returns the required level, or `None` if no wait is needed: either the caller accepts asynchronous commits, or
     /// this server is a standby.
-    fn of(durability: Durability) -> Option<Self> {
+    fn required_for(durability: Durability) -> Option<Self> {
         // SAFETY: reads a configuration parameter and the recovery state.
         let (setting, is_standby) = unsafe {
             (
@@ -116,7 +116,7 @@ impl Cache {
 /// caller has read; the current transaction is ignored. Returns false if the standbys have not confirmed the commits
 /// within `limit`. Raises an error if the statement is canceled.
 pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) -> bool {
-    let Some(level) = Level::of(durability) else {
+    let Some(level) = Level::required_for(durability) else {
         return true;
     };
     let Some(last_commit) = last_commit_to_wait_for(xmins, level) else {

@@ -75,7 +75,7 @@ pub fn copy<'a>(memory: Memory<'a>, json: &OwnedJson) -> Json<'a> {
 
 /// Whether the value is an object with this key.
 pub fn has_member(json: Json<'_>, key: &str) -> bool {
-    Node::of(json).member(key.as_bytes()).is_some()
+    Node::from_json(json).member(key.as_bytes()).is_some()
 }
 
 /// Whether two values are equal according to the `jsonb` operator `=`.
@@ -87,5 +87,5 @@ pub fn equal(a: Json<'_>, b: Json<'_>) -> bool {
 
 /// Whether the value is JSON `null`.
 pub fn is_null(json: Json<'_>) -> bool {
-    matches!(Node::of(json), Node::Null)
+    matches!(Node::from_json(json), Node::Null)
 }

@@ -19,7 +19,7 @@ impl<'a> PlannedCall<'a> {
     ///
     /// # Safety
     /// `request` is the argument of a planner support function, and outlives the result.
-    pub unsafe fn of_support_request(
+    pub unsafe fn from_support_request(
         request: Datum,
         error_context: Option<&'a pg_sys::ErrorContextCallback>,
     ) -> Option<Self> {

@@ -150,7 +150,7 @@ unsafe fn scan(
     // snapshot needs only its type set. The closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let mut keys = Keys::of(identity);
+            let mut keys = Keys::new(identity);
             let mut dirty = pg_sys::SnapshotData {
                 snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
                 ..Default::default()
@@ -209,7 +209,7 @@ impl Keys {
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`; the values in `identity` outlive the scan.
-    pub unsafe fn of(identity: &[Value<'_>]) -> Self {
+    pub unsafe fn new(identity: &[Value<'_>]) -> Self {
         let mut keys = [pg_sys::ScanKeyData::default(); MAX_KEY_COLUMNS];
         let mut count = 0;
         for (key, value) in keys.iter_mut().zip(identity) {

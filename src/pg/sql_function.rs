@@ -41,7 +41,7 @@ macro_rules! sql_functions {
                 $crate::pg::memory::allocator::with_spare_block(|| unsafe {
                     $crate::pg::call::dispatch(frame, |call| {
                         let mut _next = 0..;
-                        $body(call $(, $crate::pg::call::argument::$argument::of(call, &mut _next))*)
+                        $body(call $(, $crate::pg::call::argument::$argument::read(call, &mut _next))*)
                     })
                 })
             }

@@ -15,7 +15,7 @@ const FETCH_SIZE: c_long = 16;
 
 /// Runs read-only queries in order and returns their rows as the call's result, which spills to disk beyond
 /// `work_mem`. Raises 42804 unless each query has exactly the column types that the caller expects.
-pub fn rows_of(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
+pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
     let datum = call.rows(None::<&[Value<'_>]>);
     let _connection = Connection::open();
     // SAFETY: `rows` has checked the ReturnSetInfo and created its tuplestore and descriptor in the query's memory

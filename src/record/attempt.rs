@@ -196,7 +196,7 @@ impl AttemptEvent {
         }
     }
 
-    fn named(name: &[u8]) -> Option<Self> {
+    fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|event| event.name().bytes() == name)
@@ -227,7 +227,7 @@ impl<'a> HistoryEntry<'a> {
         };
         Some(HistoryEntry {
             id: uuid(id),
-            event: AttemptEvent::named(event.bytes())?,
+            event: AttemptEvent::from_name(event.bytes())?,
             number,
             happened_at,
             token: uuid(token),

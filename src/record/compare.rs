@@ -25,7 +25,7 @@ enum Report {
 }
 
 impl<'r, 'a> StoredComparison<'r, 'a> {
-    pub fn of(request: &'r StoredRequest<'a>) -> Self {
+    pub fn new(request: &'r StoredRequest<'a>) -> Self {
         StoredComparison {
             request,
             ready: OnceCell::new(),
@@ -142,11 +142,11 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
             Some(ready) => ready,
             None => {
                 let recorded = comparison.map_or(Ok(RecordedComparison::default()), read)?;
-                let ready = Recorded::new(recorded, stored.map(Node::of));
+                let ready = Recorded::new(recorded, stored.map(Node::from_json));
                 self.ready.get_or_init(|| ready)
             }
         };
-        let incoming = Node::of(incoming);
+        let incoming = Node::from_json(incoming);
         let current = contract.map(|contract| &contract.comparison);
         if ready.matches(incoming, identity, current) {
             return Ok(None);
@@ -159,7 +159,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
 }
 
 fn read(comparison: Json<'_>) -> Result<RecordedComparison> {
-    RecordedComparison::read(Node::of(comparison)).ok_or(Error::NewerRecord)
+    RecordedComparison::read(Node::from_json(comparison)).ok_or(Error::NewerRecord)
 }
 
 /// Whether a `comparison` column says that no request was stored, so that every request matches.
@@ -172,8 +172,8 @@ fn messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Differe
         (None, None) => vec![],
         (Some(stored), Some(incoming)) => json::differences(
             "/message",
-            View::of(Node::of(stored)),
-            View::of(Node::of(incoming)),
+            View::new(Node::from_json(stored)),
+            View::new(Node::from_json(incoming)),
         ),
         _ => vec![Difference::column("message")],
     }

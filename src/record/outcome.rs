@@ -17,7 +17,7 @@ pub enum ReportedState {
     Expired,
     /// The attempt was released or the effect was rolled back, so the next caller may perform the request.
     Released,
-    Of(RecordState),
+    Stored(RecordState),
 }
 
 impl ReportedState {
@@ -27,7 +27,7 @@ impl ReportedState {
             ReportedState::InProgress => constant_text!("in_progress"),
             ReportedState::Expired => constant_text!("expired"),
             ReportedState::Released => constant_text!("released"),
-            ReportedState::Of(state) => state.name(),
+            ReportedState::Stored(state) => state.name(),
         }
     }
 }
@@ -47,7 +47,7 @@ impl<'a> Outcome<'a> {
     /// Returns the earliest time at which the record may be purged, given a `retention` in microseconds. Returns `None`
     /// if the retention is unlimited, if no record was stored, or if the record is neither completed nor refused.
     pub fn expires_at(&self, retention: Option<i64>) -> Option<i64> {
-        let is_final = matches!(self.state, ReportedState::Of(state) if state.is_final());
+        let is_final = matches!(self.state, ReportedState::Stored(state) if state.is_final());
         let completed_at = self
             .completed_at
             .filter(|_| is_final && self.created_at.is_some())?;
@@ -69,7 +69,7 @@ impl<'a> Outcome<'a> {
     /// lease at `now`.
     pub fn at(record: &Record<'a>, now: i64) -> Self {
         if record.state != RecordState::Pending {
-            return Outcome::of(record);
+            return Outcome::from_record(record);
         }
         let lease_until = record.attempt.and_then(|attempt| attempt.lease_until);
         let state = match Lease::at(lease_until, now) {
@@ -88,12 +88,12 @@ impl<'a> Outcome<'a> {
 
     /// The outcome of a record, ignoring any lease. Use it for a record that is not pending, or that this transaction
     /// has reserved.
-    pub fn of(record: &Record<'a>) -> Self {
+    pub fn from_record(record: &Record<'a>) -> Self {
         if record.state == RecordState::Pending && record.attempt.is_none() {
             return Outcome::acquired(record.created_at);
         }
         Outcome {
-            state: ReportedState::Of(record.state),
+            state: ReportedState::Stored(record.state),
             replayed: !matches!(record.state, RecordState::Pending | RecordState::Unknown),
             output: record.output,
             created_at: Some(record.created_at),
@@ -124,10 +124,10 @@ mod tests {
 
     #[test]
     fn only_a_stored_response_expires() {
-        let completed = Outcome::of(&record(RecordState::Completed, None));
+        let completed = Outcome::from_record(&record(RecordState::Completed, None));
         assert_eq!(completed.expires_at(Some(5)), Some(14));
         assert_eq!(completed.expires_at(None), None);
-        let abandoned = Outcome::of(&record(RecordState::Abandoned, None));
+        let abandoned = Outcome::from_record(&record(RecordState::Abandoned, None));
         assert_eq!(abandoned.expires_at(Some(5)), None);
         let not_stored = Outcome {
             created_at: None,
@@ -145,7 +145,7 @@ mod tests {
             (Some(GIVEN_BACK), ReportedState::Released),
         ] {
             assert_eq!(reported(RecordState::Pending, lease_until), state);
-            let completed = ReportedState::Of(RecordState::Completed);
+            let completed = ReportedState::Stored(RecordState::Completed);
             assert_eq!(reported(RecordState::Completed, lease_until), completed);
         }
     }

@@ -34,7 +34,7 @@ pub fn replay<'a>(
     incoming: &IncomingRequest<'a>,
     now: i64,
 ) -> ReplayVerdict<'a> {
-    let mismatch = || StoredComparison::of(&record.request).mismatch(incoming);
+    let mismatch = || StoredComparison::new(&record.request).mismatch(incoming);
     decide(record, incoming, now, mismatch)
 }
 
@@ -62,7 +62,7 @@ fn decide<'a>(
         // A call that passes no request, such as `abandon_request`, returns the state `abandoned` or `gone` instead of
         // raising an error.
         (RecordState::Abandoned | RecordState::Gone, IncomingRequest::Nothing) => {
-            return ReplayVerdict::Replay(Outcome::of(record))
+            return ReplayVerdict::Replay(Outcome::from_record(record))
         }
         // Abandoned records and tombstones store no request, so there is nothing to compare.
         (RecordState::Abandoned, _) => return ReplayVerdict::Abandoned,
@@ -75,7 +75,7 @@ fn decide<'a>(
         Err(error) => return ReplayVerdict::Incomparable(error),
     }
     if record.state.is_final() {
-        return ReplayVerdict::Replay(Outcome::of(record));
+        return ReplayVerdict::Replay(Outcome::from_record(record));
     }
     match (record.state, record.attempt) {
         (RecordState::Pending, None) => ReplayVerdict::OwnEffect,

@@ -32,7 +32,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         _ => None,
     };
     Some(Record {
-        state: RecordState::named(state.bytes())?,
+        state: RecordState::from_name(state.bytes())?,
         request: StoredRequest::Body {
             request: json(request),
             comparison: json(comparison),
@@ -184,7 +184,9 @@ fn stored_body<'a>(
                 }
                 StorageMode::Digest | StorageMode::Nothing => None,
             };
-            let comparison = contract.comparison.describe(keep, Node::of(body), identity);
+            let comparison = contract
+                .comparison
+                .describe(keep, Node::from_json(body), identity);
             (
                 request,
                 comparison.map(|column| jsonb::copy(memory, &column)),
@@ -210,7 +212,7 @@ pub fn stored_response<'a>(
             &contract.redacted_response_paths,
         )),
         StorageMode::Digest => {
-            let sha256 = digest::of(View::of(Node::of(response)), identity);
+            let sha256 = digest::compute(View::new(Node::from_json(response)), identity);
             Some(jsonb::copy(memory, &serialize(&StoredDigest { sha256 })))
         }
         StorageMode::Nothing => None,
@@ -218,7 +220,7 @@ pub fn stored_response<'a>(
 }
 
 fn redacted<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
-    let view = View::redacted(Node::of(body), paths);
+    let view = View::redacted(Node::from_json(body), paths);
     jsonb::build(memory, |writer| view.write(writer))
 }
 

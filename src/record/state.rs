@@ -38,7 +38,7 @@ impl RecordState {
         }
     }
 
-    pub fn named(name: &[u8]) -> Option<Self> {
+    pub fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|state| state.name().bytes() == name)

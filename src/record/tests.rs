@@ -210,7 +210,7 @@ mod tests {
                 panic!("not replayed");
             };
             assert!(outcome.replayed);
-            assert_eq!(outcome.state, ReportedState::Of(state));
+            assert_eq!(outcome.state, ReportedState::Stored(state));
             let asked = replay(&record, &IncomingRequest::Nothing, 0);
             assert_eq!(asked, ReplayVerdict::Replay(outcome));
         }
@@ -277,7 +277,7 @@ mod tests {
             message,
         };
         let differs = |incoming: IncomingRequest<'static>, stored: &StoredRequest<'static>| {
-            StoredComparison::of(stored).mismatch(&incoming) != Ok(None)
+            StoredComparison::new(stored).mismatch(&incoming) != Ok(None)
         };
         let whole = stored(Some(5), Some(json_number(1)));
         assert!(!differs(incoming(1, 5, Some(json_number(1))), &whole));
@@ -306,7 +306,7 @@ mod tests {
                 identity: [b"s", b"accept:v1", b"m"],
                 contract: Rc::default(),
             };
-            let stored = StoredComparison::of(stored);
+            let stored = StoredComparison::new(stored);
             let differs = stored.mismatch(&incoming) != Ok(None);
             assert_eq!(stored.differs_from(&incoming), Ok(differs));
             differs
@@ -317,7 +317,7 @@ mod tests {
         assert!(differs(one, &stored(None)));
         assert!(differs(None, &stored(one)));
         assert!(differs(None, &stored(Some(Json::null()))));
-        let lacking = StoredComparison::of(&stored(None)).mismatch(&IncomingRequest::Message {
+        let lacking = StoredComparison::new(&stored(None)).mismatch(&IncomingRequest::Message {
             message: Some(Json::null()),
             identity: [b"s", b"accept:v1", b"m"],
             contract: Rc::default(),

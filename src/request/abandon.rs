@@ -52,7 +52,7 @@ fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outco
 /// otherwise returns its result.
 fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let store = &checked.store;
-    let call = KeyedCall::of(checked, IncomingRequest::Nothing, deadline)?;
+    let call = KeyedCall::new(checked, IncomingRequest::Nothing, deadline)?;
     if unfinished::is_busy() && unfinished::is_open(&call.identity.to_owned()).is_some() {
         return Err(Error::HeldByCaller);
     }

@@ -135,7 +135,7 @@ fn split_status<'a>(
     output: Json<'a>,
     http_status: i32,
 ) -> Result<(Json<'a>, i32)> {
-    let object = Node::of(output);
+    let object = Node::from_json(output);
     let Some(status) = object.member(STATUS_MEMBER) else {
         return Ok((output, http_status));
     };

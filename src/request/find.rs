@@ -70,7 +70,8 @@ fn idempotency_look<'a>(
     let time = |time: Option<i64>| time.map_or(Value::Null, Value::Timestamp);
     let attempt = record.and_then(|record| record.attempt);
     let contract = &checked.contract;
-    let expires_at = record.and_then(|record| Outcome::of(record).expires_at(contract.retention));
+    let expires_at =
+        record.and_then(|record| Outcome::from_record(record).expires_at(contract.retention));
     let holder = match status.holder.transaction() {
         Some(transaction) => Some(probe::topmost(transaction).into_inner().into()),
         // The column normally holds a transaction ID. For a transaction on another Citus node, it holds the negated

@@ -115,7 +115,7 @@ fn reserve<'a>(
     deadline: Deadline,
 ) -> Result<Outcome<'a>> {
     let store = &checked.store;
-    let call = KeyedCall::of(checked, checked.incoming(request), deadline)?;
+    let call = KeyedCall::new(checked, checked.incoming(request), deadline)?;
     let is_reserved = unfinished::is_busy()
         && unfinished::is_open(&call.identity.to_owned()) == Some(ReservationKind::Reserved);
     let record = if is_reserved {
@@ -164,7 +164,7 @@ fn finish_request<'a>(
     }
     if unfinished::has_finished(&owned) {
         return match store.find(identity)? {
-            Some(record) if is_finished_as(&record, &stored()) => Ok(Outcome::of(&record)),
+            Some(record) if is_finished_as(&record, &stored()) => Ok(Outcome::from_record(&record)),
             _ => Err(Error::FinishedDifferently),
         };
     }

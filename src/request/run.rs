@@ -48,7 +48,7 @@ fn run_once<'a>(
         wait_timeout,
     };
     run(call, &arguments, |request| {
-        let function = EffectFunction::of(effect, EffectSignature::One).map_err(unsuitable)?;
+        let function = EffectFunction::lookup(effect, EffectSignature::One).map_err(unsuitable)?;
         Ok(function.prepare(call.memory()).run(call.memory(), request))
     })
 }
@@ -106,7 +106,7 @@ fn run<'a>(
         ));
     }
     let deadline = arguments::deadline_for(&checked.contract, arguments.wait_timeout)?;
-    let keyed_call = KeyedCall::of(&checked, checked.incoming(request), deadline)?;
+    let keyed_call = KeyedCall::new(&checked, checked.incoming(request), deadline)?;
     let outcome = match once(&checked.store, &keyed_call, &effect)? {
         OnceResult::Performed {
             returned,

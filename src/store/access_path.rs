@@ -31,14 +31,14 @@ pub struct AccessPath {
 }
 
 /// The access paths of `account` and the record tables.
-pub fn of_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
+pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
-    let states = TableStates::of(installation);
+    let states = TableStates::lookup(installation);
     let row_security = store
         .row_security_applies()
         .then_some("row security on account applies to the caller");
     let path = |table, state: &TableState, records: RecordTable| {
-        let is_of_account = layout::of(records).account_key.is_some();
+        let is_of_account = layout::lookup(records).account_key.is_some();
         let altered = match state {
             TableState::AsInstalled(_) => None,
             TableState::Extended(what) | TableState::Altered(what) => Some(what.clone()),

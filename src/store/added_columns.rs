@@ -27,7 +27,7 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
         .chain(records)
         .find_map(|(table, parts)| {
             let is_added = |name: &String| parts.iter().all(|part| part.name != *name);
-            let column = extension::columns_of(find_table(table)?)
+            let column = extension::column_names(find_table(table)?)
                 .into_iter()
                 .find(is_added)?;
             Some((table, column))

@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Returns the current contract of an operation, or the default contract if none is configured.
-pub fn of(
+pub fn lookup(
     installation: &Installation,
     memory: Memory<'_>,
     operation: Text<'_>,
@@ -56,7 +56,8 @@ pub fn of(
 
 fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) -> Result<Contract> {
     let table = installation.contracts()?;
-    let plan = |connection: &_| plans::of(connection, installation, Action::Contract, RunAs::Owner);
+    let plan =
+        |connection: &_| plans::lookup(connection, installation, Action::Contract, RunAs::Owner);
     let run = StatementRun {
         arguments: &[Value::Text(operation)],
         result_types: &[ColumnType::Json],
@@ -65,7 +66,7 @@ fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) ->
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;
     Ok(match rows.first().map(Vec::as_slice) {
         Some([Value::Json(row)]) => {
-            Contract::of_row(Node::of(*row)).map_err(|_| Error::NewerRecord)?
+            Contract::from_row(Node::from_json(*row)).map_err(|_| Error::NewerRecord)?
         }
         _ => Contract::default(),
     })

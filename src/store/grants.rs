@@ -40,7 +40,7 @@ thread_local! {
 
 impl CallerGrants {
     /// The current user's grants, including inherited ones.
-    pub fn of_current_user(
+    pub fn for_current_user(
         installation: &Installation,
         memory: Memory<'_>,
     ) -> Result<Rc<CallerGrants>> {
@@ -87,7 +87,8 @@ fn all_grants(
     if let Some(all) = cached.filter(|all| all.installation == installation.epoch()) {
         return Ok(all);
     }
-    let plan = |connection: &_| plans::of(connection, installation, Action::Grants, RunAs::Owner);
+    let plan =
+        |connection: &_| plans::lookup(connection, installation, Action::Grants, RunAs::Owner);
     let run = StatementRun {
         arguments: &[],
         result_types: &[
@@ -109,7 +110,7 @@ fn all_grants(
             (_, Value::Text(name)) => Scopes::Setting(CString::new(name.bytes()).ok()?),
             _ => return None,
         };
-        let access = Access::named(access.bytes())?;
+        let access = Access::from_name(access.bytes())?;
         let role = pg_sys::Oid::from(u32::try_from(role).ok()?);
         Some((role, Grant { access, scopes }))
     });

@@ -12,7 +12,7 @@ use std::time::Duration;
 impl<'a> Store<'a> {
     /// Probes the primary key index for a transaction that is inserting or changing the key's record. Does not wait.
     pub(super) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let key = identity.key();
         Ok(probe::holder(relation.oid, layout.key, key.values()))
@@ -21,7 +21,7 @@ impl<'a> Store<'a> {
     /// Like `holder`, but also probes this node's Citus shards. If the transaction found has inserted the record, also
     /// returns the record's creation time.
     pub fn holder_since(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let (key, since) = (identity.key(), &layout.created_at);
         let probe = |table| probe::holder_since(table, layout.key, key.values(), since);

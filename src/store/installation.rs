@@ -66,7 +66,7 @@ impl ExtensionTable {
             ExtensionTable::Grants => GRANT,
             ExtensionTable::Contracts => CONTRACT,
             ExtensionTable::Account => ACCOUNT,
-            ExtensionTable::Records(table) => layout::of(table).name,
+            ExtensionTable::Records(table) => layout::lookup(table).name,
             ExtensionTable::History => HISTORY.name,
             ExtensionTable::Secret => SECRET,
             ExtensionTable::Positions => POSITIONS.name,
@@ -112,7 +112,7 @@ thread_local! {
 
 impl Installation {
     /// The installation that a function belongs to.
-    pub fn of(function: Oid) -> Result<Rc<Installation>> {
+    pub fn lookup(function: Oid) -> Result<Rc<Installation>> {
         let namespace = extension::schema_of_function(function);
         let current = CURRENT.with_borrow(Option::clone);
         if let Some(current) = current {

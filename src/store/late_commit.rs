@@ -83,7 +83,7 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
         } else {
             Value::Timestamp(transaction::clock())
         };
-        let LateColumns { ranges, periods } = LateColumns::of(table.oid);
+        let LateColumns { ranges, periods } = LateColumns::lookup(table.oid);
         let statement = ranges.then(|| late::note(&installation.schema, periods));
         let arguments = [
             Value::Text(memory.text(&ids)),
@@ -97,8 +97,8 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
             table: installation.named(table),
         };
         let plan = |connection: &_| match &statement {
-            Some(statement) => plans::of_statement(connection, installation, statement),
-            None => plans::of(connection, installation, Action::NoteLate, RunAs::Owner),
+            Some(statement) => plans::lookup_generated(connection, installation, statement),
+            None => plans::lookup(connection, installation, Action::NoteLate, RunAs::Owner),
         };
         // An error returned here means that `idempotency_late_transaction` was replaced concurrently. It can be
         // ignored, because purges no longer read the old table.

@@ -162,7 +162,7 @@ static REQUESTS: Layout = Layout {
 pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &MESSAGES, &REQUESTS];
 
 /// Returns the layout of a record table.
-pub fn of(table: RecordTable) -> &'static Layout {
+pub fn lookup(table: RecordTable) -> &'static Layout {
     match table {
         RecordTable::Debits => &DEBITS,
         RecordTable::Credits => &CREDITS,
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn each_table_has_its_layout() {
         for layout in LAYOUTS {
-            assert_eq!(of(layout.table).name, layout.name);
+            assert_eq!(lookup(layout.table).name, layout.name);
         }
     }
 

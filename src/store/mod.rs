@@ -74,7 +74,7 @@ impl<'a> Store<'a> {
     /// Opens the store for the extension schema that contains `function`. The store uses SQL until [`Store::on`]
     /// enables direct access.
     pub fn open(function: Oid, memory: Memory<'a>) -> Result<Self> {
-        let installation = Installation::of(function)?;
+        let installation = Installation::lookup(function)?;
         installation.account()?;
         Ok(Store {
             heap: HeapAccess::disabled(&installation, memory),

@@ -41,14 +41,14 @@ thread_local! {
 
 /// The prepared plan of a statement. Plans made obsolete by a schema rename are not freed, because an outer call may
 /// still be executing them.
-pub fn of(
+pub fn lookup(
     connection: &Connection,
     installation: &Installation,
     action: Action,
     run_as: RunAs,
 ) -> PreparedPlan {
     stored(installation, StatementKey::Action(action, run_as), || {
-        let mut statement = statements::of(action, &installation.schema);
+        let mut statement = statements::build(action, &installation.schema);
         if run_as == RunAs::OwnerWithoutXmin {
             let unknown = format!("{UNKNOWN_XMIN}::pg_catalog.int8");
             statement.text = statement.text.replacen(statements::XMIN, &unknown, 1);
@@ -63,7 +63,7 @@ pub fn of(
 }
 
 /// The prepared plan of a generated statement that runs as the owner.
-pub fn of_statement(
+pub fn lookup_generated(
     connection: &Connection,
     installation: &Installation,
     statement: &Statement,

@@ -137,7 +137,7 @@ impl<'a> Store<'a> {
             result_types,
             table: self.installation.named(relation),
         };
-        let plan = |connection: &_| plans::of(connection, &self.installation, action, run_as);
+        let plan = |connection: &_| plans::lookup(connection, &self.installation, action, run_as);
         let execute = || {
             Ok(citus::with_portable_times(|| {
                 spi::execute(self.memory, plan, &run)
@@ -181,7 +181,7 @@ impl<'a> Store<'a> {
     }
 
     pub(super) fn find_by_sql(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         let kinds = layout.read().map(|column| column.kind);
         let kinds: Vec<ColumnType> = kinds.chain([ColumnType::Bigint]).collect();
         let key = identity.key();
@@ -195,7 +195,7 @@ impl<'a> Store<'a> {
 
     /// Inserts the record through SPI. Returns its `created_at`, or `None` if the key already exists.
     pub(super) fn reserve_by_sql(&self, new: &NewRecord<'_, 'a>) -> Result<Option<i64>> {
-        let layout = layout::of(new.identity.table());
+        let layout = layout::lookup(new.identity.table());
         let request = record::request_columns(layout.table, new.request);
         let result = record::result_columns(layout.table, new.result);
         let arguments = [new.identity.key().values(), &request, &result].concat();
@@ -224,7 +224,7 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
         result: &RecordResult<'a>,
     ) -> Result<()> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         let action = match layout.table {
             RecordTable::Debits => Action::FinishDebit,
             RecordTable::Requests => Action::FinishRequest,
@@ -239,7 +239,7 @@ impl<'a> Store<'a> {
 
     /// Deletes the record of a request that this call has reserved, which frees its key.
     pub fn delete_reservation(&self, identity: Identity<'a>) -> Result<()> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         if layout.table != RecordTable::Requests {
             return Err(Error::RecordMissing);
         }
@@ -255,7 +255,7 @@ impl<'a> Store<'a> {
         expected: RecordState,
         result: &RecordResult<'a>,
     ) -> Result<i64> {
-        let layout = layout::of(identity.table());
+        let layout = layout::lookup(identity.table());
         let result = record::result_columns(layout.table, result);
         let expected = [Value::Text(expected.name())];
         let arguments = [identity.key().values(), &expected, &result].concat();

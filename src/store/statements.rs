@@ -51,7 +51,7 @@ pub struct Statement {
     pub parameters: Vec<ColumnType>,
 }
 
-/// A statement's text and the types of its parameters. [`of`] replaces `{schema}` and `{xmin}` in the text.
+/// A statement's text and the types of its parameters. [`build`] replaces `{schema}` and `{xmin}` in the text.
 type Constant = (&'static str, &'static [ColumnType]);
 
 /// The expression that returns `xmin` as the last column of every lookup. It casts through `text`, because `xid` has no
@@ -59,7 +59,7 @@ type Constant = (&'static str, &'static [ColumnType]);
 pub const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
 
 /// Returns the statement for `action`, with table names qualified by `schema`.
-pub fn of(action: Action, schema: &str) -> Statement {
+pub fn build(action: Action, schema: &str) -> Statement {
     let schema = quoted(schema);
     let (text, parameters): Constant = match action {
         Action::Find(RecordTable::Debits) => records::FIND_DEBIT,
@@ -87,8 +87,8 @@ pub fn of(action: Action, schema: &str) -> Statement {
         Action::ForgetRequests => maintenance::FORGET_REQUESTS,
         Action::SyncGrants => maintenance::SYNC_GRANTS,
         Action::NoteLate => maintenance::NOTE_LATE,
-        Action::Attempt(action) => attempts::of(action),
-        Action::Purge(action) => return purge::of(action, &schema),
+        Action::Attempt(action) => attempts::statement(action),
+        Action::Purge(action) => return purge::statement(action, &schema),
     };
     Statement {
         text: text.replace("{xmin}", XMIN).replace("{schema}", &schema),

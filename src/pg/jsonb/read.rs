@@ -48,11 +48,11 @@ pub enum Node<'a> {
 
 impl<'a> Node<'a> {
     /// Returns the top-level node of a `jsonb` value.
-    pub fn of(json: Json<'a>) -> Self {
-        Self::of_container(json.bytes())
+    pub fn from_json(json: Json<'a>) -> Self {
+        Self::from_container(json.bytes())
     }
 
-    pub(super) fn of_container(bytes: &'a [u8]) -> Self {
+    pub(super) fn from_container(bytes: &'a [u8]) -> Self {
         let container = Container(bytes);
         if container.is_object() {
             Node::Object(container)

@@ -19,7 +19,7 @@ pub struct TextSize {
 
 /// Computes the text length and nesting depth of a value, without building its text.
 pub fn measure(json: Json<'_>) -> TextSize {
-    let root = Node::of(json);
+    let root = Node::from_json(json);
     let mut size = TextSize {
         bytes: own_length(root),
         levels: usize::from(root.container().is_some()),

@@ -136,7 +136,7 @@ mod tests {
                   FROM generate_series(1, 1000)) AS v (n)";
         setup();
         each(numbers, |json, _, text| {
-            let Node::Number(number) = Node::of(json) else {
+            let Node::Number(number) = Node::from_json(json) else {
                 panic!("not a number: {text:.300}");
             };
             let trimmed = Spi::get_one(&format!("SELECT trim_scale('{text}')::text"));

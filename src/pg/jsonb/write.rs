@@ -139,7 +139,7 @@ impl OwnedJson {
     }
 
     pub fn node(&self) -> Node<'_> {
-        Node::of_container(&self.0)
+        Node::from_container(&self.0)
     }
 }
 

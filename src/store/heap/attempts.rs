@@ -55,7 +55,7 @@ impl<'a> HeapAccess<'a> {
             return Direct::Declined;
         };
         let created_at = transaction::clock();
-        let mut row = open.columns.of_new(new, created_at);
+        let mut row = open.columns.record_values(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
         let inserted = unsafe { self.insert_key(&open, &row, new.deadline, is_free) };
@@ -82,7 +82,7 @@ impl<'a> HeapAccess<'a> {
         };
         let mut row = open
             .columns
-            .of_result(&record::result_columns(TABLE, result));
+            .result_values(&record::result_columns(TABLE, result));
         row.extend(pairs(&open.columns.attempt, attempt));
         // SAFETY: the slot holds a row of this heap table, which is locked for writing.
         let update = |slot: *mut TupleTableSlot| unsafe {

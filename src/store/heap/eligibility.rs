@@ -64,20 +64,24 @@ pub struct ColumnNumbers {
 
 impl ColumnNumbers {
     /// The values of a new record, paired with their attribute numbers.
-    pub fn of_new<'a>(&self, new: &NewRecord<'_, 'a>, created_at: i64) -> Vec<(i16, Value<'a>)> {
+    pub fn record_values<'a>(
+        &self,
+        new: &NewRecord<'_, 'a>,
+        created_at: i64,
+    ) -> Vec<(i16, Value<'a>)> {
         let table = new.identity.table();
         let key = new.identity.key();
         let request = record::request_columns(table, new.request);
         let mut row = Vec::with_capacity(20);
         row.extend(pairs(&self.key, key.values()));
         row.extend(pairs(&self.request, &request));
-        row.extend(self.of_result(&record::result_columns(table, new.result)));
+        row.extend(self.result_values(&record::result_columns(table, new.result)));
         row.push((self.created_at, Value::Timestamp(created_at)));
         row
     }
 
     /// The values of a result, paired with their attribute numbers.
-    pub fn of_result<'a>(&self, result: &Row<'a>) -> Vec<(i16, Value<'a>)> {
+    pub fn result_values<'a>(&self, result: &Row<'a>) -> Vec<(i16, Value<'a>)> {
         pairs(&self.result, result).collect()
     }
 }
@@ -120,7 +124,7 @@ thread_local! {
 impl TableStates {
     /// Returns the session's cached table states. They are discarded when a table or a role membership may have
     /// changed.
-    pub fn of(installation: &Installation) -> Rc<TableStates> {
+    pub fn lookup(installation: &Installation) -> Rc<TableStates> {
         let (epoch, memberships) = (installation.epoch(), roles::memberships_epoch());
         STATES.with_borrow_mut(|states| {
             let known = states
@@ -163,7 +167,7 @@ impl TableStates {
             cell.get().is_some()
                 || locks::while_locked_nowait(relation.oid, || cached(cell, relation)).is_some()
         };
-        let references_account = layout::of(table).account_key.is_some();
+        let references_account = layout::lookup(table).account_key.is_some();
         Ok(
             load(self.record_cell(table), installation.record_table(table)?)
                 && (!references_account || load(&self.account, installation.account()?)),

@@ -120,5 +120,5 @@ fn row_of<'a>(
         moved_account: None,
         deadline: Deadline::NEVER,
     };
-    open.columns.of_new(&record, late_commit::now())
+    open.columns.record_values(&record, late_commit::now())
 }

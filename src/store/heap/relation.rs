@@ -204,7 +204,7 @@ impl OpenTable<'_> {
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let scan = Keys::of(key).begin(table, index, unguarded::GetActiveSnapshot());
+                let scan = Keys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
                 unguarded::index_endscan(scan);
                 (slot, found)
@@ -239,7 +239,7 @@ impl OpenTable<'_> {
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let mut keys = Keys::of(first.values());
+                let mut keys = Keys::new(first.values());
                 let scan = keys.begin(table, index, unguarded::GetActiveSnapshot());
                 (slot, scan, keys)
             });

@@ -89,7 +89,7 @@ impl<'a> Store<'a> {
         if !self.installation.is_distributed(table) {
             return Ok(None);
         }
-        let key = ShardKey::of(table, identity.key().values());
+        let key = ShardKey::from_arguments(table, identity.key().values());
         let shard = key.map(|key| self.shard_of(table, key)).transpose()?;
         let schema = self.memory.text(self.installation.schema.as_bytes());
         let parts = parts.map(|part| self.memory.text(part));
@@ -120,7 +120,7 @@ impl<'a> Store<'a> {
         if !self.must_lock(table) {
             return Ok(None);
         }
-        let Some(key) = ShardKey::of(table, arguments) else {
+        let Some(key) = ShardKey::from_arguments(table, arguments) else {
             return self.lock_all_shards(table).map(|()| None);
         };
         let mut shard = self.shard_of(table, key)?;
@@ -261,7 +261,8 @@ impl<'a> Store<'a> {
             result_types,
             table: self.installation.named(table),
         };
-        let plan = |connection: &_| plans::of_statement(connection, &self.installation, &statement);
+        let plan =
+            |connection: &_| plans::lookup_generated(connection, &self.installation, &statement);
         let rows = spi::read_latest(self.memory, plan, &run)?;
         Ok(match rows.first().and_then(|row| row.first()) {
             Some(&Value::Bigint(number)) => Some(number),

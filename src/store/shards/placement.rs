@@ -104,7 +104,7 @@ pub struct ShardKey<'a> {
 impl<'a> ShardKey<'a> {
     /// Extracts the distribution value from a statement's arguments. Returns `None` if they do not identify a single
     /// shard.
-    pub fn of(table: TableRef, arguments: &[Value<'a>]) -> Option<Self> {
+    pub fn from_arguments(table: TableRef, arguments: &[Value<'a>]) -> Option<Self> {
         let position = distribution_column(table)?;
         let value = *arguments.get(position)?;
         let kind = match value {

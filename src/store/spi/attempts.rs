@@ -23,7 +23,7 @@ type StatementRunner<'a> =
 
 impl<'a> Store<'a> {
     fn layout() -> &'static Layout {
-        layout::of(RecordTable::Requests)
+        layout::lookup(RecordTable::Requests)
     }
 
     /// Runs a statement as the table's owner.
@@ -48,7 +48,7 @@ impl<'a> Store<'a> {
         let installation = self.installation();
         let action = Action::Attempt(action);
         let plan =
-            |connection: &_| plans::of(connection, installation, action, xmin_reader(relation));
+            |connection: &_| plans::lookup(connection, installation, action, xmin_reader(relation));
         let run = StatementRun {
             arguments,
             result_types,

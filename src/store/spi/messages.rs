@@ -16,7 +16,7 @@ impl<'a> Store<'a> {
         subscriber: Text<'a>,
         message_ids: &[Text<'a>],
     ) -> Result<Vec<Option<Record<'a>>>> {
-        let layout = layout::of(RecordTable::Messages);
+        let layout = layout::lookup(RecordTable::Messages);
         let arguments = [
             Value::Text(subscriber),
             Value::Texts(arrays::texts(self.memory, message_ids)),
@@ -40,7 +40,7 @@ impl<'a> Store<'a> {
         &self,
         new: &NewMessages<'_, 'a>,
     ) -> Result<Vec<bool>> {
-        let layout = layout::of(RecordTable::Messages);
+        let layout = layout::lookup(RecordTable::Messages);
         let ids: Vec<Text<'a>> = new.messages.iter().map(|new| new.message_id).collect();
         let columns = new
             .messages
@@ -79,7 +79,7 @@ impl<'a> Store<'a> {
 
     /// Deletes records that this transaction inserted. Fails if any of them is not deleted.
     pub fn withdraw_many(&self, subscriber: Text<'a>, message_ids: &[Text<'a>]) -> Result<()> {
-        let layout = layout::of(RecordTable::Messages);
+        let layout = layout::lookup(RecordTable::Messages);
         let arguments = [
             Value::Text(subscriber),
             Value::Texts(arrays::texts(self.memory, message_ids)),

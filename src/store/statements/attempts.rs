@@ -21,7 +21,7 @@ pub enum OnAttempts {
     MakeSecret,
 }
 
-pub fn of(action: OnAttempts) -> Constant {
+pub fn statement(action: OnAttempts) -> Constant {
     match action {
         OnAttempts::Find => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,

@@ -26,7 +26,7 @@ pub struct LateColumns {
 }
 
 impl LateColumns {
-    pub fn of(table: Oid) -> Self {
+    pub fn lookup(table: Oid) -> Self {
         LateColumns {
             ranges: extension::has_column(table, c"last_transaction_id"),
             periods: extension::has_column(table, c"started_at"),

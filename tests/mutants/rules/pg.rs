@@ -72,7 +72,7 @@ pub mod jsonb {
     }
 
     pub fn has_member(json: Json<'_>, key: &str) -> bool {
-        Node::of(json).member(key.as_bytes()).is_some()
+        Node::from_json(json).member(key.as_bytes()).is_some()
     }
 
     pub fn build(_memory: Memory<'_>, _write: impl Fn(&mut Writer<'_>)) -> Json<'_> {

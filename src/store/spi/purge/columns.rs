@@ -9,7 +9,7 @@ pub struct Columns<'a>(std::vec::IntoIter<Value<'a>>);
 
 impl<'a> Columns<'a> {
     /// The columns of the first row, or `None` if there is no row.
-    pub fn of_first(rows: Vec<Row<'a>>) -> Option<Self> {
+    pub fn from_first_row(rows: Vec<Row<'a>>) -> Option<Self> {
         rows.into_iter().next().map(|row| Columns(row.into_iter()))
     }
 
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn a_wrong_type_is_neither_null_nor_a_missing_row() {
-        assert!(Columns::of_first(vec![]).is_none());
+        assert!(Columns::from_first_row(vec![]).is_none());
         let row = vec![Value::Bigint(1), Value::Null, Value::Null, Value::Int(2)];
-        let mut columns = Columns::of_first(vec![row]).expect("a row");
+        let mut columns = Columns::from_first_row(vec![row]).expect("a row");
         assert_eq!(columns.bigint().ok(), Some(1));
         assert_eq!(columns.optional_bigint().ok(), Some(None));
         assert!(columns.bigint().is_err(), "NULL");
