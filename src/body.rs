@@ -9,24 +9,24 @@ use core::fmt::Display;
 
 /// Rejects a body that exceeds `limit` bytes, is nested too deeply or has a number that is not finite. Call this before
 /// storing anything.
-pub fn admit(what: impl Display, json: Json<'_>, limit: usize) -> Result<()> {
+pub fn check(what: impl Display, json: Json<'_>, limit: usize) -> Result<()> {
     let hint = "Pass a smaller value, or raise the limit with configure_operation().";
-    check(what, json, limit, hint)
+    check_body(what, json, limit, hint)
 }
 
 /// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`MAX_BODY_BYTES`]
 /// instead of the contract's limit, which may have been lowered since the first call.
-pub fn admit_compared(what: impl Display, json: Json<'_>) -> Result<()> {
-    check(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
+pub fn check_compared(what: impl Display, json: Json<'_>) -> Result<()> {
+    check_body(what, json, MAX_BODY_BYTES, "Pass a smaller value.")
 }
 
 /// Applies the default limits to the `message` argument of `consume_once`, whose contract has no size setting.
 pub fn check_credit_body(json: Json<'_>) -> Result<()> {
-    check("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
+    check_body("message", json, DEFAULT_BODY_BYTES, "Pass a smaller value.")
 }
 
-fn check(what: impl Display, json: Json<'_>, limit: usize, hint: &'static str) -> Result<()> {
-    let size = json.image().len();
+fn check_body(what: impl Display, json: Json<'_>, limit: usize, hint: &'static str) -> Result<()> {
+    let size = json.varlena().len();
     if size > limit {
         return Err(Error::too_large(what, size, limit, hint));
     }

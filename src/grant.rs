@@ -39,7 +39,7 @@ impl Access {
 /// The scopes to which a grant applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scopes {
-    Every,
+    All,
     One(Box<[u8]>),
     /// The single scope whose name is the value of this configuration parameter at the time of the call.
     Setting(CString),
@@ -64,7 +64,7 @@ pub fn permit(
     let allowed = grants.iter().any(|grant| {
         grant.access.includes(access)
             && match &grant.scopes {
-                Scopes::Every => true,
+                Scopes::All => true,
                 Scopes::One(one) => **one == **scope,
                 Scopes::Setting(name) => {
                     !scope.is_empty() && setting(name).is_some_and(|value| value == *scope)
@@ -82,7 +82,7 @@ pub fn permit(
 pub fn permits_all(grants: &[Grant], access: Access) -> bool {
     grants
         .iter()
-        .any(|grant| grant.access.includes(access) && grant.scopes == Scopes::Every)
+        .any(|grant| grant.access.includes(access) && grant.scopes == Scopes::All)
 }
 
 #[cfg(test)]
@@ -113,7 +113,7 @@ mod tests {
             permit(&seven, Access::Operate, || b"7".to_vec(), unset),
             Err(Error::Scope)
         );
-        let every = grants(Scopes::Every);
+        let every = grants(Scopes::All);
         assert_eq!(
             permit(&every, Access::Use, || b"anything".to_vec(), unset),
             Ok(())
@@ -137,7 +137,7 @@ mod tests {
     fn operate_includes_read() {
         let operator = [Grant {
             access: Access::Operate,
-            scopes: Scopes::Every,
+            scopes: Scopes::All,
         }];
         let permitted = |access| permit(&operator, access, || b"7".to_vec(), |_| None).is_ok();
         assert!(permitted(Access::Operate) && permitted(Access::Read) && !permitted(Access::Use));
@@ -153,7 +153,7 @@ mod tests {
     fn support_includes_read_only() {
         let supporter = [Grant {
             access: Access::Support,
-            scopes: Scopes::Every,
+            scopes: Scopes::All,
         }];
         let permitted = |access| permits_all(&supporter, access);
         assert!(permitted(Access::Support) && permitted(Access::Read));

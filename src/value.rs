@@ -1,6 +1,6 @@
 //! Rust representations of the SQL values that functions receive, store and return, and of column definitions.
 //!
-//! Values borrow PostgreSQL's memory: `Text` and `Json` are varlena images with a four-byte header, so they can be
+//! Values borrow PostgreSQL's memory: `Text` and `Json` are varlenas with a four-byte header, so they can be
 //! stored without copying. Only the `pg` module creates them from pointers.
 
 use core::fmt;
@@ -43,8 +43,8 @@ pub struct List<T> {
 macro_rules! varlena {
     ($name:ident) => {
         impl<'a> $name<'a> {
-            /// The varlena image, with its header.
-            pub fn image(self) -> &'a [u8] {
+            /// The whole varlena, with its header.
+            pub fn varlena(self) -> &'a [u8] {
                 self.0
             }
 
@@ -71,24 +71,24 @@ varlena!(Array);
 
 /// A compile-time varlena of `N` bytes, with the alignment that PostgreSQL gives its own allocations.
 #[repr(C, align(8))]
-pub struct Image<const N: usize>([u8; N]);
+pub struct StaticVarlena<const N: usize>([u8; N]);
 
-impl<const N: usize> Image<N> {
+impl<const N: usize> StaticVarlena<N> {
     /// Builds a varlena by prefixing `content`, which must have `N - 4` bytes, with a header.
     pub const fn new(content: &[u8]) -> Self {
         assert!(content.len() + VARLENA_HEADER == N);
         let header = varlena_header(N);
-        let mut image = [0; N];
+        let mut varlena = [0; N];
         let mut index = 0;
         while index < N {
-            image[index] = if index < VARLENA_HEADER {
+            varlena[index] = if index < VARLENA_HEADER {
                 header[index]
             } else {
                 content[index - VARLENA_HEADER]
             };
             index += 1;
         }
-        Image(image)
+        StaticVarlena(varlena)
     }
 
     /// Returns the varlena as a `text` value.
@@ -101,9 +101,10 @@ impl<const N: usize> Image<N> {
 #[macro_export]
 macro_rules! constant_text {
     ($content:literal) => {{
-        static IMAGE: $crate::value::Image<{ $content.len() + $crate::value::VARLENA_HEADER }> =
-            $crate::value::Image::new($content.as_bytes());
-        IMAGE.text()
+        static VARLENA: $crate::value::StaticVarlena<
+            { $content.len() + $crate::value::VARLENA_HEADER },
+        > = $crate::value::StaticVarlena::new($content.as_bytes());
+        VARLENA.text()
     }};
 }
 
@@ -123,7 +124,7 @@ impl Json<'static> {
             ENTRY[2],
             ENTRY[3],
         ];
-        static NULL: Image<{ 8 + VARLENA_HEADER }> = Image::new(&CONTENT);
+        static NULL: StaticVarlena<{ 8 + VARLENA_HEADER }> = StaticVarlena::new(&CONTENT);
         Json(&NULL.0)
     }
 }
@@ -185,9 +186,9 @@ pub enum ColumnType {
 pub struct Column {
     pub name: &'static str,
     pub kind: ColumnType,
-    /// The column's nullability and default, in the format of `pg::catalog::Part::facts`. For example,
+    /// The column's nullability and default, in the format of `pg::catalog::TableObject::definition`. For example,
     /// `not null = clock_timestamp()` stands for `NOT NULL DEFAULT clock_timestamp()`.
-    pub rest: &'static str,
+    pub constraints: &'static str,
 }
 
 /// A column that may be NULL and has no default.
@@ -195,14 +196,17 @@ pub const fn column(name: &'static str, kind: ColumnType) -> Column {
     Column {
         name,
         kind,
-        rest: "",
+        constraints: "",
     }
 }
 
 impl Column {
-    /// Returns this column with the nullability and default given by `rest`, such as `not null`.
-    pub const fn that(self, rest: &'static str) -> Self {
-        Column { rest, ..self }
+    /// Returns this column with the nullability and default given by `constraints`, such as `not null`.
+    pub const fn with_constraints(self, constraints: &'static str) -> Self {
+        Column {
+            constraints,
+            ..self
+        }
     }
 }
 
@@ -211,34 +215,34 @@ pub mod tests {
     use super::*;
 
     /// Builds a varlena from `content`, and leaks it to get a static lifetime.
-    fn image(content: &[u8]) -> &'static [u8] {
+    fn varlena(content: &[u8]) -> &'static [u8] {
         let header = varlena_header(VARLENA_HEADER + content.len());
-        let image = [&header, content].concat();
-        Box::leak(image.into_boxed_slice())
+        let varlena = [&header, content].concat();
+        Box::leak(varlena.into_boxed_slice())
     }
 
     /// Builds a `text` value for tests that run without a server.
     pub fn text(content: &str) -> Text<'static> {
-        Text(image(content.as_bytes()))
+        Text(varlena(content.as_bytes()))
     }
 
-    /// Builds a `jsonb` number for tests that run without a server. `number` is the varlena image of a `numeric`.
+    /// Builds a `jsonb` number for tests that run without a server. `number` is the varlena of a `numeric`.
     pub fn json_of_numeric(number: &[u8]) -> Json<'static> {
         let scalar = 0x5000_0001_u32.to_ne_bytes();
         let entry = (0x9000_0000 | number.len() as u32).to_ne_bytes();
-        Json(image(&[&scalar[..], &entry, number].concat()))
+        Json(varlena(&[&scalar[..], &entry, number].concat()))
     }
 
     #[test]
     fn a_constant_has_the_header_of_its_length() {
         let text = constant_text!("abc");
         assert_eq!(text.bytes(), b"abc");
-        assert_eq!(text.image().len(), 7);
+        assert_eq!(text.varlena().len(), 7);
         let header = u32::from_ne_bytes([
-            text.image()[0],
-            text.image()[1],
-            text.image()[2],
-            text.image()[3],
+            text.varlena()[0],
+            text.varlena()[1],
+            text.varlena()[2],
+            text.varlena()[3],
         ]);
         let length = if cfg!(target_endian = "little") {
             header >> 2

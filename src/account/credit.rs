@@ -1,6 +1,6 @@
 //! `consume_once`: adds an amount to an account's balance, at most once per subscriber and message ID.
 
-use crate::account::{move_balance, positive};
+use crate::account::{positive, update_balance};
 use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
@@ -32,14 +32,14 @@ fn consume_once<'a>(
     amount: Option<i64>,
     message: Option<Json<'a>>,
 ) -> Result<Datum> {
-    call.identify(
+    call.set_error_context(
         subscriber.map_or(Value::Null, Value::Text),
         Value::Text(Operation::Credit.name()),
         message_id.map_or(Value::Null, Value::Uuid),
     );
     let checked = check_credit(subscriber, message_id, account_id, amount)?;
     let (account_id, amount) = (checked.account_id, checked.amount);
-    let store = permission::enter(call, RecordTable::Credits, || {
+    let store = permission::open_for_table(call, RecordTable::Credits, || {
         identity::scope_of_account(account_id)
     })?;
     let contract = permission::contract_of(call, &store, Operation::Credit)?;
@@ -98,13 +98,13 @@ impl<'a> Effect<'a> for CreditEffect {
     type Returned = i64;
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
-        Ok(Some(RecordResult::PRESENT))
+        Ok(Some(RecordResult::COMPLETED))
     }
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, i64)> {
         let (account_id, amount) = (self.account_id, self.amount);
         let direction = Direction::Credit;
-        let balance = move_balance(store, RecordTable::Credits, account_id, amount, direction)?;
-        Ok((Some(RecordResult::PRESENT), balance))
+        let balance = update_balance(store, RecordTable::Credits, account_id, amount, direction)?;
+        Ok((Some(RecordResult::COMPLETED), balance))
     }
 }

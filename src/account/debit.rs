@@ -1,12 +1,12 @@
 //! `debit_once` and `debit_request`: subtract an amount from an account's balance, at most once per request key.
 
-use crate::account::{move_balance, positive};
+use crate::account::{positive, update_balance};
 use crate::balance::Direction;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::limits::DEFAULT_KEY_BYTES;
-use crate::once::outcome_row::pack;
+use crate::once::outcome_row::to_datum;
 use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
@@ -40,7 +40,7 @@ fn debit_once<'a>(
     request_key: Option<Text<'a>>,
     amount: Option<i64>,
 ) -> Result<Datum> {
-    let (debit, store) = admit(call, account_id, request_key, amount)?;
+    let (debit, store) = open_debit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
     let outcome = perform(call, &debit, &store, &contract)?;
     let response = outcome.output.response;
@@ -54,25 +54,25 @@ fn debit_request<'a>(
     request_key: Option<Text<'a>>,
     amount: Option<i64>,
 ) -> Result<Datum> {
-    let (debit, store) = admit(call, account_id, request_key, amount)?;
+    let (debit, store) = open_debit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
     let outcome = perform(call, &debit, &store, &contract)?;
-    Ok(pack(call, &outcome, &contract))
+    Ok(to_datum(call, &outcome, &contract))
 }
 
-fn admit<'a>(
+fn open_debit<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
     request_key: Option<Text<'a>>,
     amount: Option<i64>,
 ) -> Result<(DebitArguments<'a>, Store<'a>)> {
-    call.identify(
+    call.set_error_context(
         account_id.map_or(Value::Null, Value::Bigint),
         Value::Text(Operation::Debit.name()),
         request_key.map_or(Value::Null, Value::Text),
     );
     let debit = check_debit(account_id, request_key, amount)?;
-    let store = permission::enter(call, RecordTable::Debits, || {
+    let store = permission::open_for_table(call, RecordTable::Debits, || {
         identity::scope_of_account(debit.account_id)
     })?;
     Ok((debit, store))
@@ -189,7 +189,7 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Json<'a>)> {
         let (account_id, amount) = (self.account_id, self.amount);
-        let balance = move_balance(
+        let balance = update_balance(
             store,
             RecordTable::Debits,
             account_id,

@@ -3,8 +3,8 @@
 use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::RecordTable;
-use crate::once::visibility::missing;
-use crate::once::ROUNDS;
+use crate::once::visibility::account_not_found;
+use crate::once::MAX_TRIES;
 use crate::store::Store;
 
 pub mod credit;
@@ -16,21 +16,21 @@ fn positive(amount: Option<i64>) -> Option<i64> {
 
 /// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden, the balance is
 /// insufficient or overflows, or a trigger, rule or policy suppresses the update.
-fn move_balance(
+fn update_balance(
     store: &Store<'_>,
     table: RecordTable,
     account_id: i64,
     amount: i64,
     direction: Direction,
 ) -> Result<i64> {
-    for _ in 0..ROUNDS {
-        if let Some(balance) = store.move_balance(account_id, amount, direction)? {
+    for _ in 0..MAX_TRIES {
+        if let Some(balance) = store.update_balance(account_id, amount, direction)? {
             return Ok(balance);
         }
         // No row was updated, so read the balance to find out why. If a concurrent credit has made the balance
         // sufficient since the update, the loop tries again.
         match store.balance(account_id)? {
-            None => return Err(missing(store, table, account_id)),
+            None => return Err(account_not_found(store, table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {
                 return Err(Error::InsufficientBalance)
             }

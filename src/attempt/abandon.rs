@@ -5,7 +5,7 @@ use crate::attempt::state_machine::AttemptState;
 use crate::error::{Error, Result};
 use crate::once::arguments::CheckedRequest;
 use crate::once::result::performed;
-use crate::once::{count, ROUNDS};
+use crate::once::{count, MAX_TRIES};
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::Deadline;
 
@@ -14,7 +14,7 @@ use crate::store::Deadline;
 /// or `deadline` passes.
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let attempts = AttemptStore::new(checked, deadline)?;
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_TRIES {
         let (found, is_current) = attempts.find_current(checked)?;
         let now = checked.store.now();
         let Some(found) = found.filter(|_| is_current) else {

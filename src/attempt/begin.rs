@@ -2,7 +2,7 @@
 
 use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
-use crate::attempt::report::{pack, AttemptReport};
+use crate::attempt::report::{to_datum, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::attempt::this_transaction;
 use crate::contract::Contract;
@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::{count, first_call, KeyedCall, ROUNDS};
+use crate::once::{count, first_call, KeyedCall, MAX_TRIES};
 use crate::pg::call::FunctionCall;
 use crate::pg::{jsonb, random, transaction};
 use crate::record::{
@@ -44,7 +44,7 @@ fn begin_attempt<'a>(
         token: token.copied(),
         deadline: arguments::deadline_for(&checked.contract, wait_timeout)?,
     };
-    pack(call, &checked, &begin(&checked, &options)?)
+    to_datum(call, &checked, &begin(&checked, &options)?)
 }
 
 struct BeginOptions<'a> {
@@ -76,7 +76,7 @@ fn begin<'a>(
 }
 
 /// Inserts the attempt if its key is new. Otherwise, replays its result, reports its state or takes it over. If another
-/// transaction changes the record between the read and the write, starts again, up to `ROUNDS` times.
+/// transaction changes the record between the read and the write, starts again, up to `MAX_TRIES` times.
 fn begin_or_find<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,
@@ -86,7 +86,7 @@ fn begin_or_find<'a>(
     let attempts = AttemptStore::new(checked, options.deadline)?;
     attempts.require_not_reserved()?;
     let token = options.token.unwrap_or_else(random::uuid);
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_TRIES {
         let (found, is_current) = attempts.find_current(checked)?;
         let now = store.now();
         let until = now.saturating_add(options.lease);
@@ -120,7 +120,11 @@ fn begin_or_find<'a>(
                     attempts.wait_until_durable(&found)?;
                 }
                 count::verdict(call.identity, &found.record, &verdict, now);
-                return Ok(AttemptReport::for_observer(verdict.settle()?, &found, now));
+                return Ok(AttemptReport::for_observer(
+                    verdict.into_result()?,
+                    &found,
+                    now,
+                ));
             }
         }
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
@@ -240,7 +244,7 @@ impl<'a> AttemptStore<'_, 'a> {
             identity: self.identity,
             request: &request,
             result: &RecordResult::PENDING,
-            moved_account: None,
+            updated_account: None,
             deadline: self.deadline,
         };
         let Some(created_at) = self.store.reserve_attempt(&new, &details)? else {

@@ -8,14 +8,14 @@ use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
 use crate::once::replay::{self, Durability};
-use crate::once::{count, result, unfinished, ROUNDS};
+use crate::once::{count, result, unfinished, MAX_TRIES};
 use crate::pg::memory::Memory;
 use crate::pg::{transaction, waiting};
 use crate::record::{
     AttemptDetails, AttemptEvent, AttemptRecord, FencingToken, Outcome, RecordResult, RecordState,
     ReportedState,
 };
-use crate::store::{Deadline, Store, WaitResult};
+use crate::store::{Deadline, Store, Wait};
 use crate::value::Text;
 use crate::{body, settings};
 
@@ -105,17 +105,17 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         token: Option<FencingToken>,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
     ) -> Result<Option<AttemptReport<'a>>> {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_TRIES {
             let mut found = self.store.find_attempt(self.identity)?;
             let may_change = found.is_some_and(|found| {
-                found.record.is_open() && (token.is_none() || token == found.details.token)
+                found.record.is_unfinished() && (token.is_none() || token == found.details.token)
             });
             // Wait before calling `decide`, which reads the clock, so that the wait does not shorten a new lease.
             if may_change
                 && !transaction::is_read_only()
                 && self.store.is_being_changed(self.identity)?
             {
-                if self.wait()? == WaitResult::TimedOut {
+                if self.wait()? == Wait::TimedOut {
                     return Err(count::timeout(self.identity.operation()));
                 }
                 found = self.store.find_attempt(self.identity)?;
@@ -146,7 +146,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         checked: &CheckedRequest<'a>,
     ) -> Result<(Option<AttemptRecord<'a>>, bool)> {
         let mut found = self.store.find_attempt(self.identity)?;
-        if found.is_some_and(|found| !found.record.is_open()) {
+        if found.is_some_and(|found| !found.record.is_unfinished()) {
             return Ok((found, true));
         }
         // A read-only transaction cannot change the record, so fail now instead of after the wait.
@@ -157,7 +157,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             } else {
                 self.wait()?
             };
-            if waited == WaitResult::TimedOut {
+            if waited == Wait::TimedOut {
                 return Ok((found, false));
             }
             found = self.store.find_attempt(self.identity)?;
@@ -167,7 +167,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     }
 
     /// Waits for a transaction that is inserting or changing the record.
-    fn wait(&self) -> Result<WaitResult> {
+    fn wait(&self) -> Result<Wait> {
         self.store.wait_for_change(self.identity, self.deadline)
     }
 
@@ -242,7 +242,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
 
     /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
     pub fn require_not_reserved(&self) -> Result<()> {
-        if unfinished::is_busy() && unfinished::is_open(&self.identity.to_owned()).is_some() {
+        if unfinished::has_any() && unfinished::held_as(&self.identity.to_owned()).is_some() {
             return Err(Error::OwnEffect);
         }
         Ok(())
@@ -272,15 +272,15 @@ pub(super) fn set_current(checked: &CheckedRequest<'_>, report: &AttemptReport<'
 
 /// Handles a call that tries to finish an attempt that has already finished. Replays the stored outcome if `result`
 /// equals it, and otherwise fails with 55000.
-pub(super) fn replay_end<'a>(
+pub(super) fn replay_finished<'a>(
     found: &AttemptRecord<'a>,
     checked: &CheckedRequest<'a>,
     result: RecordResult<'a>,
 ) -> Result<Decision<'a>> {
     if let Some(response) = result.output.response {
-        body::admit_compared("response", response)?;
+        body::check_compared("response", response)?;
     }
-    if result::has_ended_as(checked, &found.record, result) {
+    if result::stores_result(checked, &found.record, result) {
         let outcome = Outcome::from_record(&found.record);
         Ok(Decision::Report(AttemptReport::for_worker(outcome, found)))
     } else {

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
 use crate::limits::MAX_NOTE_BYTES;
-use crate::once::arguments::{open_request_by, CheckedRequest};
+use crate::once::arguments::{open_request_with, CheckedRequest};
 use crate::pg::call::FunctionCall;
 use crate::value::Text;
 
@@ -17,7 +17,7 @@ pub(super) fn open_attempt<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
-    let checked = open_request_by(call, access, scope, operation, request_key)?;
+    let checked = open_request_with(call, access, scope, operation, request_key)?;
     checked.reject_built_in()?;
     identity::require("request_key", request_key)?;
     Ok(checked)

@@ -41,7 +41,7 @@ fn idempotency_check_recovery<'a>(
     }
     let store = Store::open(call.function(), call.memory())?;
     operated_scopes(&store, call.memory())?;
-    Ok(call.nothing())
+    Ok(call.void())
 }
 
 /// Claims up to `max_rows` attempts without a valid lease, in the scopes that the caller may operate on. Each is taken
@@ -98,8 +98,8 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
 fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<Vec<Text<'a>>>> {
     let caller = CallerGrants::for_current_user(store.installation(), memory)?;
     let mut grants = caller.grants.iter();
-    if caller.free
-        || grants.any(|grant| grant.access == Access::Operate && grant.scopes == Scopes::Every)
+    if caller.is_owner
+        || grants.any(|grant| grant.access == Access::Operate && grant.scopes == Scopes::All)
     {
         return Ok(None);
     }
@@ -107,7 +107,7 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
     for grant in &caller.grants {
         let scope = match &grant.scopes {
             _ if grant.access != Access::Operate => None,
-            Scopes::Every => None,
+            Scopes::All => None,
             Scopes::One(scope) => Some(scope.to_vec()),
             Scopes::Setting(name) => setting::value(name).filter(|scope| !scope.is_empty()),
         };

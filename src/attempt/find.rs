@@ -57,7 +57,7 @@ fn find<'a>(
 ) -> Result<Option<AttemptReport<'a>>> {
     let attempts = AttemptStore::new(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
-        return checked.admit_key().map(|()| None);
+        return checked.check_key_length().map(|()| None);
     };
     let now = checked.store.now();
     let outcome = result::found(attempts.identity, &found.record, now);

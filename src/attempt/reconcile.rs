@@ -1,8 +1,8 @@
 //! `reconcile_attempt`: an operator records a verdict on an attempt whose outcome is unknown.
 
-use crate::attempt::change::{released, replay_end, AttemptStore, Change, Decision};
+use crate::attempt::change::{released, replay_finished, AttemptStore, Change, Decision};
 use crate::attempt::checks;
-use crate::attempt::report::{pack, AttemptReport};
+use crate::attempt::report::{to_datum, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -60,7 +60,7 @@ fn reconcile_attempt<'a>(
         expected: expected_token.copied(),
         deadline: arguments::deadline_for(&checked.contract, None)?,
     };
-    pack(call, &checked, &reconcile(&checked, &reconciliation)?)
+    to_datum(call, &checked, &reconcile(&checked, &reconciliation)?)
 }
 
 /// The validated arguments of `reconcile_attempt`.
@@ -111,7 +111,7 @@ fn reconcile<'a>(
             now(),
         )?;
         let Transition::Becomes(next, event) = transition else {
-            return replay_end(found, checked, result);
+            return replay_finished(found, checked, result);
         };
         let mut change = Change::new(found, next).with_event(event, Some(reconciliation.note));
         if next.is_released() {

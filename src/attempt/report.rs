@@ -9,13 +9,13 @@ use crate::once::outcome_row;
 use crate::pg::call::FunctionCall;
 use crate::record::{
     AttemptDetails, AttemptRecord, EffectOutput, Lease, Outcome, RecordState, ReportedState,
-    StoredRequest, GIVEN_BACK,
+    StoredRequest, RELEASED_LEASE,
 };
 use crate::value::{Json, Value};
 use pgrx::pg_sys::Datum;
 
 /// Returns a row of type `idempotency_attempt`.
-pub(super) fn pack<'a>(
+pub(super) fn to_datum<'a>(
     call: &FunctionCall<'a>,
     checked: &CheckedRequest<'a>,
     report: &AttemptReport<'a>,
@@ -49,7 +49,7 @@ pub(super) fn columns<'a>(
             number => Value::Int(number),
         },
         match details.lease_until {
-            None | Some(GIVEN_BACK) => Value::Null,
+            None | Some(RELEASED_LEASE) => Value::Null,
             Some(until) => Value::Timestamp(until),
         },
         report.retry_after.map_or(Value::Null, interval),
@@ -100,7 +100,7 @@ impl<'a> AttemptReport<'a> {
             details,
             retry_after: (outcome.state == ReportedState::InProgress).then(|| {
                 match Lease::at(details.lease_until, now) {
-                    Lease::Runs(left) => left,
+                    Lease::Valid(left) => left,
                     _ => 0,
                 }
             }),

@@ -8,7 +8,9 @@
 
 use crate::attempt::history::History;
 use crate::error::{Error, Result};
-use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Lease, RecordState, GIVEN_BACK};
+use crate::record::{
+    AttemptEvent, AttemptRecord, FencingToken, Lease, RecordState, RELEASED_LEASE,
+};
 
 /// The fields of an attempt that transitions read and change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub(super) enum Transition {
     /// The attempt moves to this state, and the event is appended to its history.
     Becomes(AttemptState, AttemptEvent),
     /// The attempt had already finished. The caller must check whether the stored result equals the new one.
-    HasEnded,
+    AlreadyFinished,
 }
 
 /// The result of trying to begin an attempt on a key that already has an unfinished attempt.
@@ -113,13 +115,13 @@ impl AttemptState {
         AttemptState {
             state: RecordState::Pending,
             token: None,
-            lease_until: Some(GIVEN_BACK),
+            lease_until: Some(RELEASED_LEASE),
             ..self
         }
     }
 
     pub fn is_released(self) -> bool {
-        self.state == RecordState::Pending && self.lease_until == Some(GIVEN_BACK)
+        self.state == RecordState::Pending && self.lease_until == Some(RELEASED_LEASE)
     }
 
     pub fn is_held_by(self, token: FencingToken) -> bool {
@@ -151,21 +153,21 @@ impl AttemptState {
             return BeginDecision::AlreadyHeld(self.until(until));
         }
         match Lease::at(self.lease_until, now) {
-            Lease::Runs(_) => BeginDecision::InProgress,
-            Lease::GivenBack if !is_repeatable && history.is_unsettled(self.number) => {
+            Lease::Valid(_) => BeginDecision::InProgress,
+            Lease::Released if !is_repeatable && history.is_unsettled(self.number) => {
                 // The attempt was released, but the provider may have been called. Set `lease_until` to the time of the
                 // release, because the monitoring views report it as the time since which the attempt has needed
                 // attention.
                 let released_at = history.last_event_at().unwrap_or(now);
                 BeginDecision::Expired(self.until(released_at).unknown(now))
             }
-            Lease::GivenBack => BeginDecision::TakenOver(self.next(token, until)),
+            Lease::Released => BeginDecision::TakenOver(self.next(token, until)),
             // An attempt whose lease has expired always has a token, unless the record was modified outside the
             // extension.
-            Lease::HasRunOut if is_repeatable && self.token.is_some() => {
+            Lease::Expired if is_repeatable && self.token.is_some() => {
                 BeginDecision::TakenOver(self.next(token, until))
             }
-            Lease::HasRunOut | Lease::Missing => BeginDecision::Expired(self.unknown(now)),
+            Lease::Expired | Lease::Missing => BeginDecision::Expired(self.unknown(now)),
         }
     }
 
@@ -198,7 +200,7 @@ impl AttemptState {
             RecordState::Pending | RecordState::Unknown => {
                 Transition::Becomes(self.ended(state), event)
             }
-            _ => Transition::HasEnded,
+            _ => Transition::AlreadyFinished,
         })
     }
 
@@ -242,10 +244,10 @@ impl AttemptState {
             return Err(Error::StaleToken);
         }
         match (self.state, Lease::at(self.lease_until, now)) {
-            (RecordState::Unknown, _)
-            | (RecordState::Pending, Lease::HasRunOut | Lease::Missing) => {}
-            (RecordState::Pending, Lease::Runs(_)) => return Err(Error::LeaseRunning),
-            (RecordState::Pending, Lease::GivenBack) => {
+            (RecordState::Unknown, _) | (RecordState::Pending, Lease::Expired | Lease::Missing) => {
+            }
+            (RecordState::Pending, Lease::Valid(_)) => return Err(Error::LeaseRunning),
+            (RecordState::Pending, Lease::Released) => {
                 // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
                 let ends = !matches!(
                     verdict,
@@ -259,7 +261,7 @@ impl AttemptState {
                     return Err(Error::WasReleased);
                 }
             }
-            _ => return Ok(Transition::HasEnded),
+            _ => return Ok(Transition::AlreadyFinished),
         }
         Ok(match verdict {
             ReconcileVerdict::Completed => Transition::Becomes(

@@ -2,9 +2,11 @@
 //! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`, `fail_attempt` and
 //! `attempt_may_have_acted`.
 
-use crate::attempt::change::{released, replay_end, set_current, AttemptStore, Change, Decision};
+use crate::attempt::change::{
+    released, replay_finished, set_current, AttemptStore, Change, Decision,
+};
 use crate::attempt::checks;
-use crate::attempt::report::{pack, AttemptReport};
+use crate::attempt::report::{to_datum, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -186,7 +188,7 @@ fn act_as_worker<'a>(
     act: impl FnOnce(&Worker<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    pack(call, &checked, &act(&Worker::new(&checked, token)?)?)
+    to_datum(call, &checked, &act(&Worker::new(&checked, token)?)?)
 }
 
 /// The validated arguments of a call that passes a fencing token. The token may be old, so each method compares it with
@@ -273,7 +275,7 @@ impl<'o, 'a> Worker<'o, 'a> {
                     let outcome = performed(result, Some(found.record.created_at));
                     Ok(Decision::Change(change, outcome))
                 }
-                Transition::HasEnded => replay_end(found, self.checked, result),
+                Transition::AlreadyFinished => replay_finished(found, self.checked, result),
             }
         })?;
         if !report.outcome.replayed {
@@ -347,7 +349,7 @@ impl<'o, 'a> Worker<'o, 'a> {
     /// its outcome as unknown.
     fn fail(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.decide_or_report(|found| {
-            if found.details.token != Some(self.token) || !found.record.is_open() {
+            if found.details.token != Some(self.token) || !found.record.is_unfinished() {
                 Ok(None)
             } else if found.record.state == RecordState::Pending && self.checked.contract.repeatable
             {

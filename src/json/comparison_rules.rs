@@ -18,17 +18,17 @@ use serde::{Deserialize, Serialize};
 pub enum ComparisonRules {
     /// Adds the default values, then removes the ignored paths. `*` is an ordinary key.
     #[default]
-    One = 1,
+    V1 = 1,
     /// Removes the ignored paths from the request and the defaults, then omits members that equal their default. `*`
     /// matches every element of an array.
-    Two = 2,
+    V2 = 2,
 }
 
 impl ComparisonRules {
     pub(super) fn from_version(version: u32) -> Option<Self> {
         match version {
-            1 => Some(ComparisonRules::One),
-            2 => Some(ComparisonRules::Two),
+            1 => Some(ComparisonRules::V1),
+            2 => Some(ComparisonRules::V2),
             _ => None,
         }
     }
@@ -60,14 +60,14 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Builds the comparison for a contract. It uses [`ComparisonRules::Two`] only if the paths or defaults contain the
+    /// Builds the comparison for a contract. It uses [`ComparisonRules::V2`] only if the paths or defaults contain the
     /// wildcard `*`; otherwise both versions give the same results.
     pub fn new(ignored: Paths, defaults: Option<Node<'_>>) -> Self {
-        let has_wildcard = ignored.have_wildcard() || defaults.is_some_and(defaults::have_wildcard);
+        let has_wildcard = ignored.has_wildcard() || defaults.is_some_and(defaults::has_wildcard);
         let rules = if has_wildcard {
-            ComparisonRules::Two
+            ComparisonRules::V2
         } else {
-            ComparisonRules::One
+            ComparisonRules::V1
         };
         Self::with_rules(rules, ignored, defaults)
     }
@@ -81,7 +81,7 @@ impl Comparison {
             rules,
             defaults: defaults.map(OwnedJson::copy),
             omitted: defaults
-                .filter(|_| rules == ComparisonRules::Two)
+                .filter(|_| rules == ComparisonRules::V2)
                 .map(|defaults| View::without(defaults, &ignored).to_json()),
             ignored,
         }
@@ -94,7 +94,7 @@ impl Comparison {
     /// Combines the current contract's rules (`self`) with the rules stored in a record (`before`). The result has the
     /// current ignored paths and the default values of both. The record's defaults take precedence, because changing a
     /// default does not change what the stored request meant.
-    pub fn after(&self, before: &Comparison) -> Self {
+    pub fn merged_with(&self, before: &Comparison) -> Self {
         let current = self.defaults.as_ref().map(OwnedJson::node);
         let merged = before.defaults.as_ref().map(|before| {
             let added = current.map_or(Defaults::None, Defaults::Add);
@@ -107,7 +107,7 @@ impl Comparison {
     }
 
     /// Returns a view of the request with the ignored paths and default values applied.
-    pub fn normalise<'a>(&'a self, request: Node<'a>) -> View<'a> {
+    pub fn normalize<'a>(&'a self, request: Node<'a>) -> View<'a> {
         let defaults = match (&self.omitted, &self.defaults) {
             (Some(omitted), _) => Defaults::Omit(omitted.node()),
             (None, Some(added)) => Defaults::Add(added.node()),
@@ -119,7 +119,7 @@ impl Comparison {
     /// Returns the `comparison` column for a new record, or `None` if the whole request is stored and compared for
     /// plain equality. `identity` (scope, operation and request key) is hashed into the digest, so that equal requests
     /// under different keys get different digests.
-    pub fn describe(
+    pub fn to_column(
         &self,
         mode: StorageMode,
         request: Node<'_>,
@@ -133,7 +133,7 @@ impl Comparison {
             version: self.rules as u32,
             ignored: (!ignored.is_empty()).then(|| ignored.to_vec()),
             digest: matches!(mode, StorageMode::Redacted | StorageMode::Digest)
-                .then(|| digest::compute(self.normalise(request), identity)),
+                .then(|| digest::compute(self.normalize(request), identity)),
             digest_scope: None,
             nothing: (mode == StorageMode::Nothing).then_some(true),
         });
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_plain_comparison_stores_no_rules() {
         assert!(Comparison::default()
-            .describe(StorageMode::Whole, parse("{}"), &[])
+            .to_column(StorageMode::Whole, parse("{}"), &[])
             .is_none());
     }
 

@@ -4,7 +4,7 @@
 //! defaults apply recursively. A default under the key `*` applies to every element of an array, or to an object member
 //! named `*`; unlike other defaults, it never stands in for a missing member.
 
-use crate::json::path::EACH;
+use crate::json::path::WILDCARD;
 use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
 
@@ -16,7 +16,7 @@ pub fn is_implied(default: Node<'_>) -> bool {
 }
 
 /// Whether the defaults use the key `*` as a wildcard. Inside an array value, `*` is an ordinary key.
-pub fn have_wildcard(defaults: Node<'_>) -> bool {
+pub fn has_wildcard(defaults: Node<'_>) -> bool {
     any_member(defaults, |is_wildcard, _| is_wildcard)
 }
 
@@ -29,7 +29,7 @@ fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> b
             open.pop();
             continue;
         };
-        let is_wildcard = key == EACH.as_bytes();
+        let is_wildcard = key == WILDCARD.as_bytes();
         if predicate(is_wildcard, value) {
             return true;
         }

@@ -3,7 +3,7 @@
 pub use comparison_rules::Comparison;
 pub use differences::{describe, differences, Difference};
 pub use path::Paths;
-pub use same_request::{Recorded, RecordedComparison};
+pub use same_request::{RecordedComparison, RecordedRequest};
 pub use storage::StorageMode;
 pub use structures::{deserialize, serialize, with_member};
 pub use view::View;

@@ -4,7 +4,7 @@ use core::cmp::Ordering;
 use serde::{Deserialize, Serialize};
 
 /// The wildcard path step, which matches every element of an array.
-pub const EACH: &str = "*";
+pub const WILDCARD: &str = "*";
 
 /// A JSON pointer (RFC 6901) such as `/items/0/price`, with `~1` for a slash and `~0` for a tilde. As an extension, the
 /// step `*` matches every element of an array; in an object it matches only the member named `*`.
@@ -20,23 +20,23 @@ enum Step {
     /// The object member with this key, or the array element with this index (decimal, without sign or leading zeros).
     To(String),
     /// Every element of an array, or the member named `*`.
-    Each,
+    Wildcard,
 }
 
 impl Path {
     pub fn parse(text: &str) -> Option<Self> {
-        Self::read(text, |name| match name.as_str() {
-            EACH => Step::Each,
+        Self::parse_json_pointer(text, |name| match name.as_str() {
+            WILDCARD => Step::Wildcard,
             _ => Step::To(name),
         })
     }
 
     /// Parses a pointer in which `*` is an ordinary key instead of a wildcard. Returns `None` if the syntax is invalid.
     pub fn parse_literally(text: &str) -> Option<Self> {
-        Self::read(text, Step::To)
+        Self::parse_json_pointer(text, Step::To)
     }
 
-    fn read(text: &str, step: impl Fn(String) -> Step) -> Option<Self> {
+    fn parse_json_pointer(text: &str, step: impl Fn(String) -> Step) -> Option<Self> {
         let mut escapes = text.split('~').skip(1);
         if !escapes.all(|rest| rest.starts_with(['0', '1'])) {
             return None;
@@ -76,8 +76,10 @@ impl Paths {
     }
 
     /// Whether any path contains the wildcard step `*`.
-    pub fn have_wildcard(&self) -> bool {
-        self.sorted.iter().any(|steps| steps.contains(&Step::Each))
+    pub fn has_wildcard(&self) -> bool {
+        self.sorted
+            .iter()
+            .any(|steps| steps.contains(&Step::Wildcard))
     }
 
     /// Returns the branch for the top level of a value, which contains all paths. Returns `None` if the set is empty.
@@ -122,14 +124,14 @@ impl<'a> Branch<'a> {
     /// Returns the paths that continue into the object member `key`, as two branches: the paths whose next step is
     /// `key`, and, only if `key` is `*`, those whose next step is the wildcard.
     pub fn member(self, key: &[u8]) -> [Option<Self>; 2] {
-        let each = (key == EACH.as_bytes()).then(|| self.each());
+        let each = (key == WILDCARD.as_bytes()).then(|| self.each());
         [self.named(key), each.flatten()]
     }
 
     /// Returns the paths that continue into the array element `index`, as two branches: the paths whose next step is
     /// that index, and those whose next step is the wildcard.
     pub fn element(self, index: usize) -> [Option<Self>; 2] {
-        let has_names = self.sorted[0].get(self.depth) != Some(&Step::Each);
+        let has_names = self.sorted[0].get(self.depth) != Some(&Step::Wildcard);
         let named = has_names.then(|| self.named(index.to_string().as_bytes()));
         [named.flatten(), self.each()]
     }
@@ -137,12 +139,12 @@ impl<'a> Branch<'a> {
     fn named(self, key: &[u8]) -> Option<Self> {
         self.narrow(|step| match step {
             Step::To(name) => name.as_bytes().cmp(key),
-            Step::Each => Ordering::Greater,
+            Step::Wildcard => Ordering::Greater,
         })
     }
 
     fn each(self) -> Option<Self> {
-        self.narrow(|step| step.cmp(&Step::Each))
+        self.narrow(|step| step.cmp(&Step::Wildcard))
     }
 
     /// Advances by one step, keeping only the paths for whose next step `compare` returns `Equal`.
@@ -203,14 +205,14 @@ mod tests {
 
     #[test]
     fn a_star_by_itself_is_every_element() {
-        let wild = |text| Path::parse(text).map(|path| Paths::from(vec![path]).have_wildcard());
+        let wild = |text| Path::parse(text).map(|path| Paths::from(vec![path]).has_wildcard());
         assert_eq!(wild("/items/*/price"), Some(true));
         assert_eq!(wild("/*"), Some(true));
         for name in ["/items/**", "/*a", "/a*/b", "/items/0"] {
             assert_eq!(wild(name), Some(false), "{name}");
         }
         let literal =
-            Path::parse_literally("/items/*").map(|path| Paths::from(vec![path]).have_wildcard());
+            Path::parse_literally("/items/*").map(|path| Paths::from(vec![path]).has_wildcard());
         assert_eq!(literal, Some(false));
     }
 }

@@ -21,7 +21,7 @@ pub struct RecordedComparison {
 }
 
 impl RecordedComparison {
-    /// Parses a column that [`Comparison::describe`] wrote. Returns `None` if it is malformed or has an unknown
+    /// Parses a column that [`Comparison::to_column`] wrote. Returns `None` if it is malformed or has an unknown
     /// version.
     pub fn read(column: Node<'_>) -> Option<Self> {
         let ComparisonColumn {
@@ -33,8 +33,8 @@ impl RecordedComparison {
         } = deserialize(column).ok()?;
         let rules = ComparisonRules::from_version(version)?;
         let path = match rules {
-            ComparisonRules::One => Path::parse_literally,
-            ComparisonRules::Two => Path::parse,
+            ComparisonRules::V1 => Path::parse_literally,
+            ComparisonRules::V2 => Path::parse,
         };
         let ignored = ignored.iter().flatten().filter_map(|text| path(text));
         Some(RecordedComparison {
@@ -61,12 +61,12 @@ impl RecordedComparison {
         if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
             *scope = original.as_bytes();
         }
-        digest::compute(self.comparison.normalise(incoming), &identity) == digest
+        digest::compute(self.comparison.normalize(incoming), &identity) == digest
     }
 }
 
 /// A record's request, ready to be compared with any number of incoming requests.
-pub struct Recorded<'a> {
+pub struct RecordedRequest<'a> {
     record: RecordedComparison,
     /// The request, if it is stored whole.
     whole: Option<Node<'a>>,
@@ -75,10 +75,10 @@ pub struct Recorded<'a> {
     current: OnceCell<Comparison>,
 }
 
-impl<'a> Recorded<'a> {
+impl<'a> RecordedRequest<'a> {
     /// Prepares a record for comparison. `request` is the value of its `request` column.
     pub fn new(record: RecordedComparison, request: Option<Node<'a>>) -> Self {
-        Recorded {
+        RecordedRequest {
             whole: request.filter(|_| record.digest.is_none() && !record.nothing),
             record,
             current: OnceCell::new(),
@@ -126,10 +126,10 @@ impl<'a> Recorded<'a> {
         let current = current
             .into_iter()
             .filter(move |current| !current.is_plain() && *current != own)
-            .map(|current| merged.get_or_init(|| current.after(own)));
+            .map(|current| merged.get_or_init(|| current.merged_with(own)));
         core::iter::once(own)
             .chain(current)
-            .map_while(move |rules| Some((rules.normalise(whole?), rules.normalise(incoming))))
+            .map_while(move |rules| Some((rules.normalize(whole?), rules.normalize(incoming))))
     }
 }
 
@@ -155,11 +155,11 @@ mod tests {
         let identity: [&[u8]; 1] = [b"k"];
         let stored = (keep == StorageMode::Whole).then_some(request);
         let record = comparison
-            .describe(keep, request, &identity)
+            .to_column(keep, request, &identity)
             .map_or_else(RecordedComparison::default, |column| {
                 read(column).expect("a known version")
             });
-        Recorded::new(record, stored).matches(parse(incoming), &identity, None)
+        RecordedRequest::new(record, stored).matches(parse(incoming), &identity, None)
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         for (keep, matches_any_request) in
             [(StorageMode::Digest, false), (StorageMode::Nothing, true)]
         {
-            let column = Comparison::default().describe(keep, parse("{}"), &[b"s"]);
+            let column = Comparison::default().to_column(keep, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read);
             let actual = recorded.map(|recorded| recorded.matches_any_request());
             assert_eq!(actual, Some(matches_any_request));
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn a_record_is_compared_by_its_stored_rules_version() {
         let version = |comparison: &Comparison| {
-            let column = comparison.describe(StorageMode::Whole, parse("{}"), &[])?;
+            let column = comparison.to_column(StorageMode::Whole, parse("{}"), &[])?;
             let column: ComparisonColumn = deserialize(column.node()).expect("a column");
             Some(column.version)
         };
@@ -269,7 +269,7 @@ mod tests {
         let equal = |record: &str, incoming: &str| {
             let record = RecordedComparison::read(parse(record)).expect("a known version");
             let stored = parse(r#"{"l":[1],"*":1}"#);
-            Recorded::new(record, Some(stored)).matches(parse(incoming), &[], None)
+            RecordedRequest::new(record, Some(stored)).matches(parse(incoming), &[], None)
         };
         let incoming = r#"{"l":[2],"*":2}"#;
         assert!(!equal(r#"{"version":1,"ignored":["/l/*","/*"]}"#, incoming));
@@ -285,11 +285,11 @@ mod tests {
     #[test]
     fn a_digest_still_matches_after_its_scope_is_renamed() {
         let comparison = Comparison::default();
-        let record = comparison.describe(StorageMode::Digest, parse("1"), &[b"old", b"k"]);
+        let record = comparison.to_column(StorageMode::Digest, parse("1"), &[b"old", b"k"]);
         let mut record = record.expect("a digest");
         let matches = |record: &OwnedJson| {
             let record = read(record.clone()).expect("a known version");
-            Recorded::new(record, None).matches(parse("1"), &[b"new", b"k"], None)
+            RecordedRequest::new(record, None).matches(parse("1"), &[b"new", b"k"], None)
         };
         assert!(!matches(&record));
         record = with_member(&record, "digest_scope", parse("\"old\""));
@@ -307,10 +307,10 @@ mod tests {
             (StorageMode::Digest, false),
         ] {
             let original = comparison(&["/other"], None);
-            let record = original.describe(keep, parse(request), &[]);
+            let record = original.to_column(keep, parse(request), &[]);
             let record = read(record.expect("a rule")).expect("a version");
             let stored = (keep != StorageMode::Digest).then(|| parse(request));
-            let recorded = Recorded::new(record, stored);
+            let recorded = RecordedRequest::new(record, stored);
             assert_eq!(
                 recorded.matches(retry, &[], Some(&today)),
                 is_same,
@@ -318,7 +318,7 @@ mod tests {
             );
         }
         let whole = || Some(parse(request));
-        let plain = Recorded::new(RecordedComparison::default(), whole());
+        let plain = RecordedRequest::new(RecordedComparison::default(), whole());
         assert!(plain.matches(retry, &[], Some(&today)));
         // Only the paths that still differ under the current rules are reported. Stricter current rules do not reject a
         // retry that the record's rules accept.
@@ -328,7 +328,7 @@ mod tests {
             comparison: comparison(&["/trace"], None),
             ..RecordedComparison::default()
         };
-        let stricter = Recorded::new(lenient, whole());
+        let stricter = RecordedRequest::new(lenient, whole());
         let retry = parse(r#"{"secret":"x","n":1,"trace":"b"}"#);
         assert!(stricter.matches(retry, &[], Some(&comparison(&["/other"], None))));
     }
@@ -348,7 +348,7 @@ mod tests {
             };
             let request = r#"{"n":1,"l":[{"n":1}]}"#;
             let today = comparison(&[], Some(today));
-            let recorded = Recorded::new(original, Some(parse(request)));
+            let recorded = RecordedRequest::new(original, Some(parse(request)));
             let is = |more: &str| {
                 let request = if before.contains('*') {
                     format!(r#"{{"n":1,"l":[{{"n":1{more}}}]}}"#)

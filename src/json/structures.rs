@@ -46,8 +46,8 @@ fn write(value: &Value, writer: &mut Writer<'_>) {
         Value::Null => writer.value(Node::Null),
         Value::Bool(boolean) => writer.value(Node::Bool(*boolean)),
         Value::Number(number) => {
-            let image = numeric::encode(number.as_str());
-            writer.value(Node::Number(Numeric::of_image(&image)));
+            let varlena = numeric::encode(number.as_str());
+            writer.value(Node::Number(Numeric::from_varlena(&varlena)));
         }
         Value::String(string) => writer.value(Node::String(string.as_bytes())),
         Value::Array(elements) => {

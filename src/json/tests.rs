@@ -1,6 +1,6 @@
 //! Tests of [`View`], and helpers for the other tests in the `json` module.
 
-use crate::json::defaults::have_wildcard;
+use crate::json::defaults::has_wildcard;
 use crate::json::path::{Path, Paths};
 use crate::json::structures::serialize;
 use crate::json::view::{Defaults, View};
@@ -179,8 +179,8 @@ fn a_star_is_for_every_element_and_adds_nothing() {
 
 #[test]
 fn a_star_inside_an_array_of_the_defaults_is_a_name() {
-    assert!(!have_wildcard(parse(r#"{"l":[{"*":{}}]}"#)));
-    assert!(have_wildcard(parse(r#"{"l":{"m":{"*":{}}}}"#)));
+    assert!(!has_wildcard(parse(r#"{"l":[{"*":{}}]}"#)));
+    assert!(has_wildcard(parse(r#"{"l":{"m":{"*":{}}}}"#)));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! the call stack.
 
 use crate::json::defaults;
-use crate::json::path::{Branch, Paths, EACH};
+use crate::json::path::{Branch, Paths, WILDCARD};
 use crate::pg::jsonb::{self, key_order, Node, OwnedJson, Writer};
 use crate::pg::memory::allocator;
 use core::cmp::Ordering;
@@ -119,7 +119,7 @@ impl<'a> View<'a> {
 
     fn element_view(&self, index: usize, node: Node<'a>) -> View<'a> {
         let default = match self.defaults {
-            Defaults::Omit(defaults) => defaults.member(EACH.as_bytes()),
+            Defaults::Omit(defaults) => defaults.member(WILDCARD.as_bytes()),
             _ => None,
         };
         match self.descend(node, |paths| paths.element(index)) {
@@ -228,7 +228,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
         member.node,
         default,
     ) {
-        _ if key == EACH.as_bytes() => false,
+        _ if key == WILDCARD.as_bytes() => false,
         (Node::Object(_), Node::Object(_)) if member.children().next().is_none() => {
             defaults::is_implied(default)
         }

@@ -31,13 +31,13 @@ fn needs_reconciliation<'a>(call: &FunctionCall<'a>, operation: Option<Text<'a>>
 
 pub fn idempotency_invalidate_cache(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
-        extension::announce_change(table);
+        extension::invalidate_relcache(table);
         // On Citus the trigger fires on a shard, but sessions watch only the extension's own tables for invalidations.
         // Invalidate `operation_contract` too, so that sessions discard their cached contracts and grants.
         let schema = extension::schema_of_function(call.function());
-        if let Some(contracts) = extension::look_up(CONTRACT, schema) {
-            extension::announce_change(contracts.oid);
+        if let Some(contracts) = extension::lookup_relation(CONTRACT, schema) {
+            extension::invalidate_relcache(contracts.oid);
         }
     }
-    Ok(call.nothing())
+    Ok(call.void())
 }

@@ -17,14 +17,14 @@ pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Dat
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()
         || transaction::is_read_only()
-        || transaction::has_one_snapshot()
+        || transaction::uses_xact_snapshot()
         || !citus::can_log_in()
         || permission::depends_on_setting(call)?;
     if must_run_here {
         return Ok(planned.without_delegation());
     }
     Ok(match settings::wait_timeout() {
-        None => call.nothing(),
+        None => call.void(),
         Some(timeout) => with_wait_timeout(call, planned, timeout)?
             .unwrap_or_else(|| planned.without_delegation()),
     })

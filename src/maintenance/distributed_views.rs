@@ -31,7 +31,7 @@ fn idempotency_read_distributed<'a>(
 
 /// Returns the scopes in which the caller has `access`, as a `text[]`, or NULL if that is every scope.
 fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>) -> Value<'a> {
-    if caller.free || grant::permits_all(&caller.grants, access) {
+    if caller.is_owner || grant::permits_all(&caller.grants, access) {
         return Value::Null;
     }
     // Start with the empty string, because `arrays::texts` requires at least one element. It matches no row, because no
@@ -39,7 +39,7 @@ fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>)
     let mut scopes = vec![memory.text(b"")];
     for grant in &caller.grants {
         let scope = match &grant.scopes {
-            Scopes::Every => continue,
+            Scopes::All => continue,
             Scopes::One(scope) => scope.to_vec(),
             Scopes::Setting(name) => setting::value(name).unwrap_or_default(),
         };

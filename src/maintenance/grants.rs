@@ -31,5 +31,5 @@ fn idempotency_has_access<'a>(
 /// caller is a superuser, so that the owner's triggers and policies never run with superuser privileges.
 fn idempotency_sync_grants(call: &FunctionCall<'_>) -> Result<Datum> {
     Store::open(call.function(), call.memory())?.sync_grants()?;
-    Ok(call.nothing())
+    Ok(call.void())
 }

@@ -22,13 +22,13 @@ fn idempotency_plan_call<'a>(
     request: Option<Option<PlannedCall<'a>>>,
 ) -> Result<Datum> {
     let Some(planned) = request.flatten() else {
-        return Ok(call.nothing());
+        return Ok(call.void());
     };
     warn_about_recheck(&planned);
     if citus::is_installed() {
         delegation::rewrite(call, &planned)
     } else {
-        Ok(call.nothing())
+        Ok(call.void())
     }
 }
 
@@ -43,7 +43,7 @@ fn warn_about_recheck(planned: &PlannedCall<'_>) {
         return;
     }
     HAS_WARNED.set(true);
-    errors::advise(
+    errors::warning_with_hint(
         &format!("{function}() can lose a message in a statement that updates, deletes or locks rows"),
         "If another transaction changes a row concurrently, the call is evaluated again and returns false, so the \
          message is recorded but not applied.",

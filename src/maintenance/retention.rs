@@ -47,13 +47,14 @@ fn purge_idempotency(
         || time_limit.is_some_and(|limit| i128::from(transaction::clock() - began) >= limit);
     // The merge of the late transactions has its own transaction, so that a failing batch does not undo it.
     transaction::commit_and_begin();
-    let round = call.part(|call| open_to_operate(call, None)?.begin_purge())?;
+    let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
     let (mut purged, mut noticed) = (0, began);
     let rest = loop {
         let left = max_rows.map_or(i64::MAX, |limit| limit - purged);
         let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(batch_size);
         transaction::commit_and_begin();
-        let Some(batch) = call.part(|call| open_to_operate(call, None)?.purge(wanted, round))?
+        let Some(batch) =
+            call.in_temporary_context(|call| open_to_operate(call, None)?.purge(wanted, round))?
         else {
             break "";
         };
@@ -69,7 +70,7 @@ fn purge_idempotency(
     // Commit the last batch here, so that a later error in the caller cannot roll it back.
     transaction::commit();
     errors::notice(&format!("{purged} records purged{rest}"));
-    Ok(call.nothing())
+    Ok(call.void())
 }
 
 /// Yields the CPU to other sessions. The purge statements call this for each record.
@@ -81,10 +82,11 @@ fn idempotency_offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
 /// Purges at most `max_rows` expired records in the caller's transaction.
 fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
     let max_rows = require_rows("max_rows", max_rows)?;
-    let round = call.part(|call| open_to_operate(call, None)?.begin_purge())?;
+    let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
     let mut left = max_rows;
     while left > 0 {
-        let Some(purged) = call.part(|call| open_to_operate(call, None)?.purge(left, round))?
+        let Some(purged) =
+            call.in_temporary_context(|call| open_to_operate(call, None)?.purge(left, round))?
         else {
             break;
         };
@@ -114,7 +116,7 @@ fn idempotency_purge_step(
 
 fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
     open_to_operate(call, None)?.reset_purge_summaries()?;
-    Ok(call.nothing())
+    Ok(call.void())
 }
 
 fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Datum> {

@@ -3,7 +3,7 @@
 use crate::error::Result;
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{self, CheckedMessage, MessageBatch};
-use crate::message::decide::{decide_many, Decided, MessageDecision};
+use crate::message::decide::{decide_many, DecidedBatch, MessageDecision};
 use crate::once::{arguments, count, once, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
@@ -72,11 +72,11 @@ impl<'a> Effect<'a> for AcceptEffect {
     type Returned = ();
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
-        Ok(Some(RecordResult::PRESENT))
+        Ok(Some(RecordResult::COMPLETED))
     }
 
     fn perform(&self, _: &Store<'a>) -> Result<(Option<RecordResult<'a>>, ())> {
-        Ok((Some(RecordResult::PRESENT), ()))
+        Ok((Some(RecordResult::COMPLETED), ()))
     }
 }
 
@@ -87,7 +87,7 @@ pub fn accept_batch<'a>(
     batch: &MessageBatch<'a>,
     deadline: Deadline,
 ) -> Result<Vec<MessageDecision>> {
-    let Decided { decisions, .. } = decide_many(store, batch, deadline)?;
+    let DecidedBatch { decisions, .. } = decide_many(store, batch, deadline)?;
     let new = decisions
         .iter()
         .filter(|&&decision| decision == MessageDecision::Accepted);

@@ -3,8 +3,8 @@
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{Delivery, MessageBatch};
-use crate::message::decide::{decide_many, Decided, MessageDecision};
-use crate::message::failure::{is_servers_fault, may_be_internal, FailureSearch};
+use crate::message::decide::{decide_many, DecidedBatch, MessageDecision};
+use crate::message::failure::{is_server_error, may_be_internal, FailureSearch};
 use crate::once::count;
 use crate::once::unfinished::{self, ReservationKind};
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
@@ -62,7 +62,7 @@ pub fn apply<'a>(
     on_error: OnError,
 ) -> Result<Vec<MessageOutcome<'a>>> {
     let (subscriber, deliveries) = (batch.subscriber, &batch.deliveries);
-    let Decided {
+    let DecidedBatch {
         decisions,
         first,
         failed,
@@ -215,7 +215,7 @@ fn withdraw_unapplied<'a>(
             _ => {}
         }
     }
-    store.withdraw_many(subscriber, &ids)
+    store.delete_many(subscriber, &ids)
 }
 
 /// The result of running the effect on a range of messages. `offset` is the failing message's index within the range;
@@ -247,13 +247,13 @@ fn run_range<'a>(
     let effect = function.prepare(scratch);
     let content = |delivery: &Delivery<'a>| delivery.message.unwrap_or(Json::null());
     let perform = || match signature {
-        EffectSignature::Set => {
+        EffectSignature::Batch => {
             let ids = allocator::collect(messages.iter().map(Delivery::id));
             let contents = arrays::jsons(scratch, messages.iter().map(content).map(Some));
             effect.perform(arrays::texts(scratch, &ids), contents);
             vec![]
         }
-        EffectSignature::One => {
+        EffectSignature::Single => {
             let each = messages.iter().enumerate().map(|(n, delivery)| {
                 offset.set(Some(n));
                 let identity = Identity::Message {
@@ -276,8 +276,8 @@ fn run_range<'a>(
         || Ok(RangeResult::Applied(perform())),
         |raised| {
             let sqlstate = raised.sqlstate();
-            if is_servers_fault(&sqlstate) {
-                raised.throw_again()
+            if is_server_error(&sqlstate) {
+                raised.rethrow()
             }
             Ok(RangeResult::Failed {
                 offset: offset.get(),
@@ -291,8 +291,8 @@ fn run_range<'a>(
 fn resolve(function: Oid) -> Result<(EffectFunction, EffectSignature)> {
     let with =
         |signature| EffectFunction::lookup(function, signature).map(|found| (found, signature));
-    with(EffectSignature::One)
-        .or_else(|_| with(EffectSignature::Set))
+    with(EffectSignature::Single)
+        .or_else(|_| with(EffectSignature::Batch))
         .map_err(|unsuitable| match unsuitable {
             UnsuitableEffect::Missing => Error::NoEffect,
             UnsuitableEffect::WrongSignature => Error::UnsuitableBatchEffect,

@@ -4,7 +4,7 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::{self, Operation, RecordTable};
 use crate::limits::{MAX_BATCH, MAX_NAME_BYTES};
-use crate::once::permission::{contract_of, enter};
+use crate::once::permission::{contract_of, open_for_table};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
 use crate::record::IncomingRequest;
@@ -49,7 +49,7 @@ pub struct MessageBatch<'a> {
 
 /// Checks the caller's grants, with the subscriber as the scope, and opens the store for `accepted_message`.
 fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
-    let store = enter(call, RecordTable::Messages, || subscriber.bytes().to_vec())?;
+    let store = open_for_table(call, RecordTable::Messages, || subscriber.bytes().to_vec())?;
     let contract = contract_of(call, &store, Operation::Message)?;
     Ok(Inbox {
         store,
@@ -63,7 +63,7 @@ pub fn open_message<'a>(
     subscriber: Option<Text<'a>>,
     message_id: Option<Text<'a>>,
 ) -> Result<CheckedMessage<'a>> {
-    call.identify(
+    call.set_error_context(
         subscriber.map_or(Value::Null, Value::Text),
         Value::Text(Operation::Message.name()),
         message_id.map_or(Value::Null, Value::Text),

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result, INVALID_ARGUMENT};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{incoming, Delivery, MessageBatch};
-use crate::message::reserve::{reserve_batch, Reserved};
+use crate::message::reserve::{reserve_batch, ReservedBatch};
 use crate::once::count;
 use crate::once::replay::{wait_until_durable, Durability};
 use crate::pg::memory::allocator;
@@ -45,7 +45,7 @@ impl MessageDecision {
 }
 
 /// The result of [`decide_many`]. Each vector has one element per delivery.
-pub struct Decided {
+pub struct DecidedBatch {
     pub decisions: Vec<MessageDecision>,
     /// For each delivery, the index of the first delivery with the same message ID.
     pub first: Vec<usize>,
@@ -59,10 +59,10 @@ pub fn decide_many<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
     deadline: Deadline,
-) -> Result<Decided> {
+) -> Result<DecidedBatch> {
     let reserved = reserve_batch(store, batch, deadline)?;
     wait_until_durable(store, Operation::Message, deadline, Durability::Session)?;
-    Ok(Decided {
+    Ok(DecidedBatch {
         decisions: classify(batch, &reserved, store.now())?,
         first: reserved.first,
         failed: reserved.failed,
@@ -72,10 +72,10 @@ pub fn decide_many<'a>(
 /// Compares each delivery with its message's record, and counts the verdicts.
 fn classify<'a>(
     batch: &MessageBatch<'a>,
-    reserved: &Reserved<'a>,
+    reserved: &ReservedBatch<'a>,
     now: i64,
 ) -> Result<Vec<MessageDecision>> {
-    let Reserved {
+    let ReservedBatch {
         first,
         records,
         is_inserted,
@@ -120,7 +120,7 @@ fn classify<'a>(
             ReplayVerdict::Mismatch(_) => Ok(MessageDecision::Mismatch),
             ReplayVerdict::Abandoned => Ok(MessageDecision::Abandoned),
             ReplayVerdict::Gone => Ok(MessageDecision::Gone),
-            other => other.settle().map(|_| MessageDecision::Duplicate),
+            other => other.into_result().map(|_| MessageDecision::Duplicate),
         }
     };
     deliveries.iter().enumerate().map(decide).collect()

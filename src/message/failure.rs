@@ -4,7 +4,7 @@ use core::ops::Range;
 
 /// Whether a SQLSTATE reports a problem of the server (connection, transaction state, locks, resources or files) rather
 /// than of a message. Such an error aborts the whole batch, so that no valid message is reported as failed.
-pub fn is_servers_fault(sqlstate: &str) -> bool {
+pub fn is_server_error(sqlstate: &str) -> bool {
     const CLASSES: [&str; 8] = ["08", "25", "40", "53", "57", "58", "72", "F0"];
     ["55P03", "XX001", "XX002"].contains(&sqlstate)
         || CLASSES.iter().any(|class| sqlstate.starts_with(class))
@@ -104,12 +104,12 @@ mod tests {
             "40001", "40P01", "55P03", "57014", "57P01", "53100", "25006", "58030", "72000",
             "F0000", "F0001", "XX001", "XX002",
         ] {
-            assert!(is_servers_fault(server), "{server}");
+            assert!(is_server_error(server), "{server}");
         }
         for message in [
             "P0001", "22P02", "23505", "55000", "2D000", "54001", "XX000",
         ] {
-            assert!(!is_servers_fault(message), "{message}");
+            assert!(!is_server_error(message), "{message}");
             assert_eq!(may_be_internal(message.as_bytes()), message == "XX000");
         }
     }

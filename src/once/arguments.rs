@@ -6,7 +6,7 @@ use crate::grant::Access;
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::limits::MAX_KEY_BYTES;
 use crate::once::first_call;
-use crate::once::permission::{contract_of, enter_by};
+use crate::once::permission::{contract_of, open_for_table_with};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
 use crate::record::IncomingRequest;
@@ -36,11 +36,11 @@ pub fn open_request<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
-    open_request_by(call, Access::Use, scope, operation, request_key)
+    open_request_with(call, Access::Use, scope, operation, request_key)
 }
 
 /// Like [`open_request`], but requires the given access level instead of `use`.
-pub fn open_request_by<'a>(
+pub fn open_request_with<'a>(
     call: &FunctionCall<'a>,
     access: Access,
     scope: Option<Text<'a>>,
@@ -48,7 +48,7 @@ pub fn open_request_by<'a>(
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
     let passed = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
-    call.identify(passed(scope), passed(operation), passed(request_key));
+    call.set_error_context(passed(scope), passed(operation), passed(request_key));
     let scope = identity::check_name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Credit {
@@ -62,7 +62,7 @@ pub fn open_request_by<'a>(
         Operation::Message => RecordTable::Messages,
         Operation::Named(_) => RecordTable::Requests,
     };
-    let store = enter_by(call, table, access, || scope.bytes().to_vec())?;
+    let store = open_for_table_with(call, table, access, || scope.bytes().to_vec())?;
     let contract = contract_of(call, &store, operation)?;
     let request_key = match request_key {
         None if !contract.key_required => None,
@@ -130,7 +130,7 @@ impl<'a> CheckedRequest<'a> {
 
     /// Returns the scope, operation and request key as an [`Identity::Request`], to look up this transaction's
     /// reservations. Unlike [`Self::identity`], it does not parse the scope or key of a built-in operation.
-    pub fn as_reserved(&self) -> Result<Identity<'a>> {
+    pub fn reservation_identity(&self) -> Result<Identity<'a>> {
         Ok(Identity::Request {
             scope: self.scope,
             operation: self.operation.name(),
@@ -156,7 +156,7 @@ impl<'a> CheckedRequest<'a> {
     }
 
     /// Rejects a key that is longer than the contract currently allows. Call this only if the key has no record.
-    pub fn admit_key(&self) -> Result<()> {
+    pub fn check_key_length(&self) -> Result<()> {
         match self.request_key {
             Some(key) => {
                 identity::check_request_key(Some(key), self.contract.max_key_bytes).map(drop)
@@ -167,20 +167,20 @@ impl<'a> CheckedRequest<'a> {
 
     /// Validates a call without a key as if it were a first call: `idempotency.unknown_operations` must permit the
     /// operation, and the request must be within the contract's limits.
-    pub fn admit_without_key(&self, request: Json<'a>) -> Result<()> {
-        first_call::is_known(&self.contract, self.operation)?;
-        body::admit("request", request, self.contract.max_request_bytes)
+    pub fn check_without_key(&self, request: Json<'a>) -> Result<()> {
+        first_call::require_defined(&self.contract, self.operation)?;
+        body::check("request", request, self.contract.max_request_bytes)
     }
 }
 
 /// Rejects a message or recovery data that exceeds the contract's `max_request_bytes`. `what` is the argument's name.
 pub fn check_size(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
-    body::admit(what, message, contract.max_request_bytes)
+    body::check(what, message, contract.max_request_bytes)
 }
 
 /// Rejects a response that is larger than its contract allows.
 pub fn check_response(contract: &Contract, response: Json<'_>) -> Result<()> {
-    body::admit("response", response, contract.max_response_bytes)
+    body::check("response", response, contract.max_response_bytes)
 }
 
 /// Rejects an HTTP status that the contract lists as transient, because such a response must not be stored.

@@ -30,7 +30,7 @@ pub fn check_first_call(
             request_key,
             ..
         } => {
-            is_known(contract, Operation::Named(operation))?;
+            require_defined(contract, Operation::Named(operation))?;
             Some(request_key)
         }
     };
@@ -39,17 +39,17 @@ pub fn check_first_call(
     }
     match incoming {
         IncomingRequest::Body { request, .. } => {
-            body::admit("request", *request, contract.max_request_bytes)
+            body::check("request", *request, contract.max_request_bytes)
         }
         IncomingRequest::Message { message, .. } => message.map_or(Ok(()), |message| {
-            body::admit("message", message, contract.max_request_bytes)
+            body::check("message", message, contract.max_request_bytes)
         }),
         IncomingRequest::Credit { .. } | IncomingRequest::Nothing => Ok(()),
     }
 }
 
 /// Rejects an operation without a contract if `idempotency.unknown_operations` is `refuse`.
-pub fn is_known(contract: &Contract, operation: Operation<'_>) -> Result<()> {
+pub fn require_defined(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
         return Err(Error::undefined_operation(operation));
     }

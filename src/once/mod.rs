@@ -12,4 +12,4 @@ pub mod result;
 pub mod unfinished;
 pub mod visibility;
 
-pub use perform::{once, reserve, Effect, KeyedCall, OnceResult, Reservation, ROUNDS};
+pub use perform::{once, reserve, Effect, KeyedCall, OnceResult, Reservation, MAX_TRIES};

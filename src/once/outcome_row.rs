@@ -7,7 +7,7 @@ use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
 /// Returns an outcome as an `idempotency_outcome` datum. The contract's retention determines `expires_at`.
-pub fn pack<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &Contract) -> Datum {
+pub fn to_datum<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &Contract) -> Datum {
     call.row(&columns(outcome, contract))
 }
 

@@ -12,7 +12,7 @@ use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, first_call, visibility};
 use crate::pg::transaction;
 use crate::record::{replay, IncomingRequest, Outcome, Record, RecordResult, ReplayVerdict};
-use crate::store::{Deadline, NewRecord, Store, WaitResult};
+use crate::store::{Deadline, NewRecord, Store, Wait};
 use std::rc::Rc;
 
 /// A call with an idempotency key.
@@ -73,7 +73,7 @@ impl<'a> KeyedCall<'a> {
     fn require_visible_account(&self, store: &Store<'a>) -> Result<()> {
         match self.account_id {
             Some(account_id) if !visibility::is_visible(store, account_id)? => Err(
-                visibility::missing(store, self.identity.table(), account_id),
+                visibility::account_not_found(store, self.identity.table(), account_id),
             ),
             _ => Ok(()),
         }
@@ -114,11 +114,11 @@ pub fn once<'a, E: Effect<'a>>(
     effect: &E,
 ) -> Result<OnceResult<'a, E::Returned>> {
     // An effect that has an account always updates that account's balance, so `call.account_id` can be passed as
-    // `moved_account`.
+    // `updated_account`.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
             let verdict = call.evaluate(store, &record, Durability::Session)?;
-            verdict.settle().map(OnceResult::Replayed)
+            verdict.into_result().map(OnceResult::Replayed)
         }
         Reservation::Acquired {
             created_at,
@@ -153,7 +153,7 @@ pub fn once<'a, E: Effect<'a>>(
 
 /// The maximum number of tries for a call that keeps losing races with other transactions. After the last try the call
 /// fails, normally with 40001.
-pub const ROUNDS: usize = 100;
+pub const MAX_TRIES: usize = 100;
 
 /// The result of [`reserve`].
 pub enum Reservation<'a> {
@@ -167,23 +167,23 @@ pub enum Reservation<'a> {
 }
 
 /// Inserts a record for the key, or returns the existing one. The new record holds the result of `predict`, or is
-/// pending if that is `None`. `moved_account` is the account whose balance the call will update if it acquires the key.
+/// pending if that is `None`. `updated_account` is the account whose balance the call will update if it acquires the key.
 ///
-/// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`ROUNDS`]
+/// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`MAX_TRIES`]
 /// conflicting inserts.
 pub fn reserve<'a>(
     store: &Store<'a>,
     call: &KeyedCall<'a>,
     predict: impl Fn() -> Result<Option<RecordResult<'a>>>,
-    moved_account: Option<i64>,
+    updated_account: Option<i64>,
 ) -> Result<Reservation<'a>> {
-    if unfinished::is_busy()
-        && unfinished::is_open(&call.identity.to_owned()) == Some(ReservationKind::Running)
+    if unfinished::has_any()
+        && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Running)
     {
         return Err(Error::OwnEffect);
     }
     call.require_visible_account(store)?;
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_TRIES {
         if let Some(record) = store.find(call.identity)? {
             return Ok(Reservation::Found(record));
         }
@@ -191,7 +191,7 @@ pub fn reserve<'a>(
         // transaction to release the key.
         store.prevent_if_read_only();
         if call.deadline.is_finite()
-            && store.wait_for_holder(call.identity, call.deadline)? == WaitResult::TimedOut
+            && store.wait_for_holder(call.identity, call.deadline)? == Wait::TimedOut
         {
             return Err(Error::InProgress);
         }
@@ -203,7 +203,7 @@ pub fn reserve<'a>(
                 .incoming
                 .stored(store.memory(), call.contract.as_deref()),
             result: &result,
-            moved_account,
+            updated_account,
             deadline: call.deadline,
         })?;
         if let Some(created_at) = reserved {

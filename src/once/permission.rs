@@ -12,22 +12,22 @@ use crate::value::Text;
 use std::rc::Rc;
 
 /// Opens the store for `table`. Fails with 42501 unless the caller has `use` access to the scope.
-pub fn enter<'a>(
+pub fn open_for_table<'a>(
     call: &FunctionCall<'a>,
     table: RecordTable,
     scope: impl FnOnce() -> Vec<u8>,
 ) -> Result<Store<'a>> {
-    enter_by(call, table, Access::Use, scope)
+    open_for_table_with(call, table, Access::Use, scope)
 }
 
-/// Like [`enter`], but requires the given access level instead of `use`.
-pub fn enter_by<'a>(
+/// Like [`open_for_table`], but requires the given access level instead of `use`.
+pub fn open_for_table_with<'a>(
     call: &FunctionCall<'a>,
     table: RecordTable,
     access: Access,
     scope: impl FnOnce() -> Vec<u8>,
 ) -> Result<Store<'a>> {
-    open(call, access, scope)?.on(table)
+    open(call, access, scope)?.for_table(table)
 }
 
 /// Opens the store for SQL access only, without choosing a record table. Fails with 42501 unless the caller has
@@ -39,7 +39,7 @@ pub fn open<'a>(
 ) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
     let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
-    if !permit.free {
+    if !permit.is_owner {
         grant::permit(&permit.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
@@ -58,7 +58,7 @@ pub fn open<'a>(
 pub fn open_for_any_scope<'a>(call: &FunctionCall<'a>, access: Access) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
     let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
-    if !caller.free && caller.grants.iter().all(|grant| grant.access != access) {
+    if !caller.is_owner && caller.grants.iter().all(|grant| grant.access != access) {
         return Err(Error::Scope);
     }
     Ok(store)
@@ -72,7 +72,7 @@ pub fn has_access(
 ) -> Result<bool> {
     let store = Store::open(call.function(), call.memory())?;
     let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
-    Ok(permit.free
+    Ok(permit.is_owner
         || match scope {
             None => grant::permits_all(&permit.grants, access),
             Some(scope) => {

@@ -20,7 +20,7 @@ pub fn stored<'a>(checked: &CheckedRequest<'a>, whole: RecordResult<'a>) -> Reco
 /// Whether the record stores the result `whole`, even if the contract's `keep_response` has changed since the record
 /// was written. A redacted response matches only under the current redaction settings, because the record does not
 /// store which JSON paths were redacted.
-pub fn has_ended_as<'a>(
+pub fn stores_result<'a>(
     checked: &CheckedRequest<'a>,
     record: &Record<'a>,
     whole: RecordResult<'a>,
@@ -85,7 +85,7 @@ pub fn performed<'a>(result: RecordResult<'a>, created_at: Option<i64>) -> Outco
 /// Returns the outcome that a lookup reports for a record. A pending record is reported by the state of its lease at
 /// `now`, unless this transaction has reserved the key or is running its effect.
 pub fn found<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
-    if unfinished::is_busy() && unfinished::is_open(&identity.to_owned()).is_some() {
+    if unfinished::has_any() && unfinished::held_as(&identity.to_owned()).is_some() {
         Outcome::from_record(record)
     } else {
         Outcome::at(record, now)

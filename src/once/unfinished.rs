@@ -186,7 +186,7 @@ impl Reservations {
         }
     }
 
-    fn is_busy(&self) -> bool {
+    fn has_any(&self) -> bool {
         !self.running.is_empty() || !self.open.is_empty()
     }
 
@@ -224,12 +224,12 @@ pub fn close_running() {
 }
 
 /// Whether the transaction has any running effect or open reservation.
-pub fn is_busy() -> bool {
-    RESERVATIONS.with_borrow(|reservations| reservations.is_busy())
+pub fn has_any() -> bool {
+    RESERVATIONS.with_borrow(|reservations| reservations.has_any())
 }
 
 /// Returns how this transaction holds the key, or `None` if it has no running effect or open reservation for it.
-pub fn is_open(identity: &OwnedIdentity) -> Option<ReservationKind> {
+pub fn held_as(identity: &OwnedIdentity) -> Option<ReservationKind> {
     RESERVATIONS.with_borrow(|reservations| {
         let has_identity = |running: &RunningEffect| running.identity == *identity;
         if reservations.running.iter().any(has_identity) {

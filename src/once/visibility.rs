@@ -12,7 +12,7 @@ pub fn is_visible(store: &Store<'_>, account_id: i64) -> Result<bool> {
 }
 
 /// Builds the error for an account that does not exist or that row security hides. It imitates a foreign key violation.
-pub fn missing(store: &Store<'_>, table: RecordTable, account_id: i64) -> Error {
+pub fn account_not_found(store: &Store<'_>, table: RecordTable, account_id: i64) -> Error {
     let layout = layout::lookup(table);
     let (table, constraint) = (layout.name, layout.account_key.unwrap_or_default());
     let message = format!(

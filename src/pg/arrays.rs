@@ -70,7 +70,7 @@ unsafe fn construct<'a, 'v>(
     let (mut count, mut first) = (i32::try_from(datums.len()).unwrap_or(i32::MAX), 1);
     // SAFETY: the caller guarantees the element type. Both vectors have `count` entries, and the array is allocated
     // in a context that outlives `'a`.
-    memory.within(|| unsafe {
+    memory.switch_to(|| unsafe {
         let array = pg_sys::construct_md_array(
             datums.as_mut_ptr(),
             nulls.as_mut_ptr(),
@@ -82,7 +82,7 @@ unsafe fn construct<'a, 'v>(
             element.by_value,
             element.alignment,
         );
-        Array::from_image(values::plain_image(Datum::from(array)))
+        Array::from_varlena(values::plain_varlena(Datum::from(array)))
     })
 }
 
@@ -94,7 +94,7 @@ pub unsafe fn read_texts<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>>
     // SAFETY: the caller guarantees a non-null `text[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, TEXT, |element| {
-            Text::from_image(memory.image(element))
+            Text::from_varlena(memory.detoast(element))
         })
     }
 }
@@ -107,7 +107,7 @@ pub unsafe fn read_jsons<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>>
     // SAFETY: the caller guarantees a non-null `jsonb[]` that lives as long as `'a`.
     unsafe {
         deconstruct(memory, datum, JSONB, |element| {
-            Json::from_image(memory.image(element))
+            Json::from_varlena(memory.detoast(element))
         })
     }
 }
@@ -136,9 +136,9 @@ unsafe fn deconstruct<'a, T>(
     // SAFETY: the caller guarantees the element type. The array is detoasted, and `deconstruct_array` returns
     // `count` datums and null flags.
     unsafe {
-        let array = memory.image(datum).as_ptr().cast_mut();
+        let array = memory.detoast(datum).as_ptr().cast_mut();
         let array = array.cast::<pg_sys::ArrayType>();
-        memory.within(|| {
+        memory.switch_to(|| {
             pg_sys::deconstruct_array(
                 array,
                 element.oid,

@@ -262,7 +262,7 @@ pub struct Updated {
     /// The tuple lock mode that the update needed.
     pub lock: pg_sys::LockTupleMode::Type,
     /// Whether the new row version needs index entries, because the update was not HOT.
-    pub enter: bool,
+    pub update_indexes: bool,
 }
 
 /// Updates a row through the table access method, waiting for concurrent writers.
@@ -281,9 +281,9 @@ pub unsafe fn update(
         let mut failure = pg_sys::TM_FailureData::default();
         let mut lock = pg_sys::LockTupleMode::LockTupleNoKeyExclusive;
         #[cfg(feature = "pg15")]
-        let mut enter = false;
+        let mut update_indexes = false;
         #[cfg(not(feature = "pg15"))]
-        let mut enter = pg_sys::TU_UpdateIndexes::TU_None;
+        let mut update_indexes = pg_sys::TU_UpdateIndexes::TU_None;
         let result = match (*(*table).rd_tableam).tuple_update {
             Some(update) => update(
                 table,
@@ -303,16 +303,16 @@ pub unsafe fn update(
                 true,
                 &mut failure,
                 &mut lock,
-                &mut enter,
+                &mut update_indexes,
             ),
             None => pg_sys::TM_Result::TM_Invisible,
         };
         #[cfg(not(feature = "pg15"))]
-        let enter = enter == pg_sys::TU_UpdateIndexes::TU_All;
+        let update_indexes = update_indexes == pg_sys::TU_UpdateIndexes::TU_All;
         Updated {
             result,
             lock,
-            enter,
+            update_indexes,
         }
     }
 }

@@ -21,9 +21,9 @@ unsafe extern "C-unwind" {
 }
 
 /// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
-pub fn naming<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
+pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
     unsafe extern "C-unwind" fn name_subject(subject: *mut c_void) {
-        // SAFETY: `naming` passed a reference that it holds for as long as the callback is registered.
+        // SAFETY: `with_subject` passed a reference that it holds for as long as the callback is registered.
         let Some(identity) = unsafe { &*subject.cast::<Subject<'_>>() }.get() else {
             return;
         };

@@ -54,12 +54,12 @@ fn within<T>(runs_as: RunsAs, f: impl FnOnce() -> T) -> T {
 
 /// Runs `f`, and rejects the unsafe deferred triggers that its statements queue, as the module documentation describes.
 /// Call this function after switching to another role.
-pub fn guarded<T>(f: impl FnOnce() -> T) -> T {
+pub fn with_trigger_check<T>(f: impl FnOnce() -> T) -> T {
     within(RunsAs::Switched, f)
 }
 
 /// Installs the `ExecutorFinish_hook`. Called once per backend.
-pub fn watch() {
+pub fn install_hook() {
     // SAFETY: the hook lives as long as the library, which is never unloaded.
     unsafe {
         NEXT.set(pg_sys::ExecutorFinish_hook);
@@ -138,7 +138,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         };
         // SAFETY: the security context is restored below, or by the abort of the (sub)transaction.
         unsafe { pg_sys::SetUserIdAndSecContext(user, inside) };
-        if let Err(report) = within(runs_as, || errors::translating(finished, refusal)) {
+        if let Err(report) = within(runs_as, || errors::map_pg_error(finished, refusal)) {
             errors::raise(*report);
         }
         // SAFETY: restores the user ID and security context saved above.

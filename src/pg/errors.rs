@@ -12,7 +12,7 @@ use std::borrow::Cow;
 pub use crate::pg::error_report::ErrorReport;
 
 /// The error for a database whose encoding is not UTF8.
-pub fn encoding() -> ErrorReport {
+pub fn unsupported_encoding() -> ErrorReport {
     ErrorReport::new(
         "0A000",
         "extension \"idempotency\" needs a database with encoding UTF8",
@@ -51,7 +51,7 @@ pub fn warning(message: &str) {
 }
 
 /// Sends the client a WARNING with a detail and a hint.
-pub fn advise(message: &str, detail: &str, hint: &str) {
+pub fn warning_with_hint(message: &str, detail: &str, hint: &str) {
     pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_WARNING,
         message.to_owned(),
@@ -148,7 +148,7 @@ impl RaisedError {
     }
 
     /// Rethrows the error with all its fields.
-    pub fn throw_again(self) -> ! {
+    pub fn rethrow(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };
         // The line below is needed because pgrx declares `ReThrowError` as returning `!` only for some PostgreSQL
@@ -168,7 +168,7 @@ pub fn flush_error_state() {
 
 /// Calls `f` and passes any PostgreSQL error to `translate`. Returns the translated error, or rethrows the original if
 /// `translate` returns `None`. Nothing is rolled back.
-pub fn translating<T, E>(
+pub fn map_pg_error<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     translate: impl Fn(&RaisedError) -> Option<E>,
 ) -> Result<T, E> {

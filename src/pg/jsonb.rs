@@ -31,9 +31,9 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
             let numeric = unguarded::int64_to_numeric(number).cast::<pg_sys::varlena>();
             let length = pgrx::varsize_any(numeric);
             let size = value + length;
-            let image = memory.zeroed_raw(size);
-            pgrx::set_varsize_4b(image.cast(), size as i32);
-            let words = image.add(VARLENA_HEADER).cast::<u32>();
+            let varlena = memory.alloc_zeroed_raw(size);
+            pgrx::set_varsize_4b(varlena.cast(), size as i32);
+            let words = varlena.add(VARLENA_HEADER).cast::<u32>();
             *words = pg_sys::JB_FOBJECT | 1;
             // In the `jsonb` format, the first of every `JB_OFFSET_STRIDE` entries holds an end offset instead of a
             // length.
@@ -41,9 +41,9 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
             // The length in the number's entry includes the alignment padding before it.
             let padded = size - KEY - name.len();
             *words.add(2) = pg_sys::JENTRY_ISNUMERIC | padded as u32;
-            core::ptr::copy_nonoverlapping(name.as_ptr(), image.add(KEY), name.len());
-            core::ptr::copy_nonoverlapping(numeric.cast::<u8>(), image.add(value), length);
-            Json::from_image(core::slice::from_raw_parts(image, size))
+            core::ptr::copy_nonoverlapping(name.as_ptr(), varlena.add(KEY), name.len());
+            core::ptr::copy_nonoverlapping(numeric.cast::<u8>(), varlena.add(value), length);
+            Json::from_varlena(core::slice::from_raw_parts(varlena, size))
         })
     }
 }
@@ -61,11 +61,11 @@ pub fn build<'a>(memory: Memory<'a>, write: impl Fn(&mut Writer<'_>)) -> Json<'a
     }
     let size = VARLENA_HEADER + content;
     // SAFETY: the allocation is new, initialized and valid for `'a`.
-    let image = unsafe { core::slice::from_raw_parts_mut(memory.zeroed(size), size) };
-    image[..VARLENA_HEADER].copy_from_slice(&varlena_header(size));
-    Writer::run(&mut image[VARLENA_HEADER..], &write);
+    let varlena = unsafe { core::slice::from_raw_parts_mut(memory.alloc_zeroed(size), size) };
+    varlena[..VARLENA_HEADER].copy_from_slice(&varlena_header(size));
+    Writer::run(&mut varlena[VARLENA_HEADER..], &write);
     // SAFETY: the header holds the size, and the writer has asserted that every container is complete.
-    unsafe { Json::from_image(image) }
+    unsafe { Json::from_varlena(varlena) }
 }
 
 /// Copies a value into a memory context.

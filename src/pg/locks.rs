@@ -22,7 +22,7 @@ pub fn lock_for_writing(table: Oid) {
 }
 
 /// Holds ACCESS SHARE on a table only while `f` runs, which blocks most concurrent DDL.
-pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
+pub fn with_read_lock<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
     let result = f();
     // SAFETY: releases the lock taken above, once. After an error the abort releases it.
@@ -30,8 +30,8 @@ pub fn while_unchanged<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Like [`while_unchanged`], but returns `None` without running `f` if the lock is not available at once.
-pub fn while_locked_nowait<T>(table: Oid, f: impl FnOnce() -> T) -> Option<T> {
+/// Like [`with_read_lock`], but returns `None` without running `f` if the lock is not available at once.
+pub fn try_with_read_lock<T>(table: Oid, f: impl FnOnce() -> T) -> Option<T> {
     let mode = pg_sys::AccessShareLock as i32;
     // SAFETY: any OID can be locked, whether or not the relation exists.
     let result = unsafe { pg_sys::ConditionalLockRelationOid(table, mode) }.then(f)?;

@@ -25,7 +25,7 @@ pub fn temporary<T>(f: impl for<'b> FnOnce(Memory<'b>) -> T) -> T {
             context,
             lifetime: PhantomData,
         };
-        let result = memory.within(|| f(memory));
+        let result = memory.switch_to(|| f(memory));
         pg_sys::MemoryContextDelete(context);
         result
     }
@@ -63,7 +63,7 @@ impl<'a> Memory<'a> {
     }
 
     /// Runs `f` with this as the current memory context.
-    pub fn within<T>(self, f: impl FnOnce() -> T) -> T {
+    pub fn switch_to<T>(self, f: impl FnOnce() -> T) -> T {
         // SAFETY: both contexts are valid. If `f` raises an error, the code that catches it restores its own context.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(self.context);
@@ -74,16 +74,16 @@ impl<'a> Memory<'a> {
     }
 
     /// Allocates `size` zeroed bytes, aligned to eight.
-    pub fn zeroed(self, size: usize) -> *mut u8 {
+    pub fn alloc_zeroed(self, size: usize) -> *mut u8 {
         // SAFETY: the context is valid, and a failed allocation raises an error.
         unsafe { pg_sys::MemoryContextAllocZero(self.context, size).cast() }
     }
 
-    /// Like [`Memory::zeroed`], without pgrx's error guard.
+    /// Like [`Memory::alloc_zeroed`], without pgrx's error guard.
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`.
-    pub unsafe fn zeroed_raw(self, size: usize) -> *mut u8 {
+    pub unsafe fn alloc_zeroed_raw(self, size: usize) -> *mut u8 {
         // SAFETY: the context is valid, and the caller's `pg_guard_ffi_boundary` catches a failed allocation.
         unsafe { unguarded::MemoryContextAllocZero(self.context, size).cast() }
     }
@@ -91,21 +91,21 @@ impl<'a> Memory<'a> {
     /// Allocates a `text` value. `content` must be UTF-8.
     pub fn text(self, content: &[u8]) -> Text<'a> {
         let size = VARLENA_HEADER + content.len();
-        let image = self.zeroed(size);
+        let varlena = self.alloc_zeroed(size);
         // SAFETY: the header and the content together fill exactly the `size` bytes allocated.
         unsafe {
-            pgrx::set_varsize_4b(image.cast(), size as i32);
+            pgrx::set_varsize_4b(varlena.cast(), size as i32);
             core::ptr::copy_nonoverlapping(
                 content.as_ptr(),
-                image.add(VARLENA_HEADER),
+                varlena.add(VARLENA_HEADER),
                 content.len(),
             );
-            Text::from_image(core::slice::from_raw_parts(image, size))
+            Text::from_varlena(core::slice::from_raw_parts(varlena, size))
         }
     }
 
     pub fn uuid(self, uuid: [u8; 16]) -> &'a [u8; 16] {
-        let copy = self.zeroed(16).cast::<[u8; 16]>();
+        let copy = self.alloc_zeroed(16).cast::<[u8; 16]>();
         // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.
         unsafe {
             *copy = uuid;
@@ -116,7 +116,7 @@ impl<'a> Memory<'a> {
     /// An `interval` with zero days and months.
     pub fn interval(self, microseconds: i64) -> &'a [u8; 16] {
         const { assert!(size_of::<pg_sys::Interval>() == 16) };
-        let interval = self.zeroed(16).cast::<pg_sys::Interval>();
+        let interval = self.alloc_zeroed(16).cast::<pg_sys::Interval>();
         // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.
         unsafe {
             (*interval).time = microseconds;
@@ -128,9 +128,9 @@ impl<'a> Memory<'a> {
     ///
     /// # Safety
     /// `datum` is a non-null varlena.
-    pub unsafe fn copied_image(self, datum: Datum) -> &'a [u8] {
+    pub unsafe fn copy_varlena(self, datum: Datum) -> &'a [u8] {
         // SAFETY: the caller guarantees a varlena. The copy is allocated in this context.
-        self.within(|| unsafe {
+        self.switch_to(|| unsafe {
             let plain = pg_sys::pg_detoast_datum_copy(datum.cast_mut_ptr());
             core::slice::from_raw_parts(plain.cast::<u8>(), pgrx::varsize_any(plain))
         })
@@ -140,26 +140,26 @@ impl<'a> Memory<'a> {
     ///
     /// # Safety
     /// `datum` is a non-null `jsonb`.
-    pub unsafe fn copied_json(self, datum: Datum) -> Json<'a> {
+    pub unsafe fn copy_json(self, datum: Datum) -> Json<'a> {
         // SAFETY: the caller guarantees a non-null `jsonb` datum.
-        unsafe { Json::from_image(self.copied_image(datum)) }
+        unsafe { Json::from_varlena(self.copy_varlena(datum)) }
     }
 
     /// Converts a non-null datum to a value, copying by-reference data into this context.
     ///
     /// # Safety
     /// `datum` is of the type that `kind` names.
-    pub unsafe fn copied(self, kind: ColumnType, datum: Datum) -> Value<'a> {
+    pub unsafe fn copy_datum(self, kind: ColumnType, datum: Datum) -> Value<'a> {
         // SAFETY: the caller guarantees that the datum has the type that `kind` names.
         unsafe {
             match kind {
                 ColumnType::Bigint => Value::Bigint(datum.value() as i64),
                 ColumnType::Timestamp => Value::Timestamp(datum.value() as i64),
                 ColumnType::Int => Value::Int(datum.value() as i32),
-                ColumnType::Text => Value::Text(Text::from_image(self.copied_image(datum))),
-                ColumnType::Json => Value::Json(self.copied_json(datum)),
-                ColumnType::Texts => Value::Texts(Array::from_image(self.copied_image(datum))),
-                ColumnType::Jsons => Value::Jsons(Array::from_image(self.copied_image(datum))),
+                ColumnType::Text => Value::Text(Text::from_varlena(self.copy_varlena(datum))),
+                ColumnType::Json => Value::Json(self.copy_json(datum)),
+                ColumnType::Texts => Value::Texts(Array::from_varlena(self.copy_varlena(datum))),
+                ColumnType::Jsons => Value::Jsons(Array::from_varlena(self.copy_varlena(datum))),
                 ColumnType::Uuid => Value::Uuid(self.uuid(*datum.cast_mut_ptr::<[u8; 16]>())),
             }
         }
@@ -169,13 +169,13 @@ impl<'a> Memory<'a> {
     ///
     /// # Safety
     /// `datum` is a non-null varlena that lives as long as `'a`.
-    pub unsafe fn image(self, datum: Datum) -> &'a [u8] {
+    pub unsafe fn detoast(self, datum: Datum) -> &'a [u8] {
         // SAFETY: the caller guarantees a varlena that is valid for `'a`. A toasted one is detoasted into this context.
         unsafe {
             if pgrx::varatt_is_4b_u(datum.cast_mut_ptr()) {
-                values::plain_image(datum)
+                values::plain_varlena(datum)
             } else {
-                self.within(|| {
+                self.switch_to(|| {
                     let plain = pg_sys::pg_detoast_datum(datum.cast_mut_ptr());
                     core::slice::from_raw_parts(plain.cast::<u8>(), pgrx::varsize_any(plain))
                 })

@@ -35,11 +35,11 @@ struct Parts<'a> {
 
 impl<'a> Numeric<'a> {
     /// Wraps the bytes of a `numeric`, which must include the four-byte varlena header.
-    pub fn of_image(image: &'a [u8]) -> Self {
-        Numeric(image)
+    pub fn from_varlena(varlena: &'a [u8]) -> Self {
+        Numeric(varlena)
     }
 
-    pub fn image(self) -> &'a [u8] {
+    pub fn varlena(self) -> &'a [u8] {
         self.0
     }
 
@@ -193,8 +193,8 @@ pub mod tests {
             ("25e-80", 82, &format!("0.{}25", "0".repeat(78))),
             ("-1e131071", 131_073, &format!("-1{}", "0".repeat(131_071))),
         ] {
-            let image = encode(number);
-            let read = Numeric::of_image(&image);
+            let varlena = encode(number);
+            let read = Numeric::from_varlena(&varlena);
             assert_eq!(
                 (read.text_size(), read.trimmed_text().as_str()),
                 (size, trimmed)

@@ -13,9 +13,9 @@ pub enum Holder {
     /// insert still detects a conflicting transaction.
     Unknown,
     /// The key has no entry in the index.
-    Nobody,
+    NoEntry,
     /// The row with this key exists, and no other open transaction has inserted, updated or deleted it.
-    Settled,
+    RowExists,
     /// A transaction that has inserted or deleted the record and has not ended.
     Transaction(TransactionId),
     /// A transaction that is inserting the record speculatively, as ON CONFLICT does, with the token of that insertion.
@@ -26,7 +26,7 @@ impl Holder {
     /// The transaction that holds the key, if there is one.
     pub fn transaction(self) -> Option<TransactionId> {
         match self {
-            Holder::Unknown | Holder::Nobody | Holder::Settled => None,
+            Holder::Unknown | Holder::NoEntry | Holder::RowExists => None,
             Holder::Transaction(transaction) | Holder::Speculative(transaction, _) => {
                 Some(transaction)
             }
@@ -150,7 +150,7 @@ unsafe fn scan(
     // snapshot needs only its type set. The closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let mut keys = Keys::new(identity);
+            let mut keys = ScanKeys::new(identity);
             let mut dirty = pg_sys::SnapshotData {
                 snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
                 ..Default::default()
@@ -162,7 +162,7 @@ unsafe fn scan(
             let mut holder = if has_entry {
                 Holder::Unknown
             } else {
-                Holder::Nobody
+                Holder::NoEntry
             };
             let mut since = None;
             let mut has_row = has_entry
@@ -172,7 +172,9 @@ unsafe fn scan(
                 // The visibility check sets `dirty.xmin` and `dirty.xmax` to the running transactions that are
                 // inserting and deleting the tuple.
                 holder = match (dirty.xmin, dirty.xmax) {
-                    (pg_sys::InvalidTransactionId, pg_sys::InvalidTransactionId) => Holder::Settled,
+                    (pg_sys::InvalidTransactionId, pg_sys::InvalidTransactionId) => {
+                        Holder::RowExists
+                    }
                     (pg_sys::InvalidTransactionId, deleter) => Holder::Transaction(deleter),
                     (inserter, _) if dirty.speculativeToken != 0 => {
                         Holder::Speculative(inserter, dirty.speculativeToken)
@@ -199,12 +201,12 @@ unsafe fn scan(
 pub const MAX_KEY_COLUMNS: usize = 3;
 
 /// Scan keys for a primary key. ScanKeyInit sets the collation "C", which the key columns also use.
-pub struct Keys {
+pub struct ScanKeys {
     keys: [pg_sys::ScanKeyData; MAX_KEY_COLUMNS],
     count: i32,
 }
 
-impl Keys {
+impl ScanKeys {
     /// Builds an equality scan key for each primary key value in `identity`, in column order.
     ///
     /// # Safety
@@ -230,7 +232,7 @@ impl Keys {
                 );
             }
         }
-        Keys {
+        ScanKeys {
             keys,
             count: i32::from(count),
         }
@@ -246,7 +248,7 @@ impl Keys {
     /// Restarts a scan with the current keys.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`; `scan` was started by [`Keys::begin`] on the same table.
+    /// Called inside `pg_guard_ffi_boundary`; `scan` was started by [`ScanKeys::begin`] on the same table.
     pub unsafe fn rescan(&mut self, scan: pg_sys::IndexScanDesc) {
         let (keys, none) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
         // SAFETY: the caller guarantees an error boundary, and a scan that was begun with the same number of keys.

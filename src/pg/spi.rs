@@ -311,7 +311,7 @@ unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a>
             if null {
                 Value::Null
             } else {
-                memory.copied(kind, datum)
+                memory.copy_datum(kind, datum)
             }
         });
         allocator::collect(values)

@@ -1,7 +1,7 @@
 //! Returns the rows of queries from a set-returning function, without holding them all in memory.
 
 use crate::pg::call::FunctionCall;
-use crate::pg::composite::Altered;
+use crate::pg::composite::AlteredResultType;
 use crate::pg::spi::Connection;
 use crate::pg::{compat, errors};
 use crate::value::Value;
@@ -39,7 +39,7 @@ pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
                     break;
                 }
                 if !types((*table).tupdesc).eq(types((*result).setDesc)) {
-                    errors::raise(Altered.report());
+                    errors::raise(AlteredResultType.report());
                 }
                 for n in 0..fetched {
                     pg_sys::tuplestore_puttuple((*result).setResult, *(*table).vals.add(n));

@@ -25,7 +25,7 @@ pub fn is_read_only() -> bool {
 }
 
 /// Whether the isolation level is REPEATABLE READ or SERIALIZABLE, where all statements share a snapshot.
-pub fn has_one_snapshot() -> bool {
+pub fn uses_xact_snapshot() -> bool {
     // SAFETY: reads a backend-local variable.
     unsafe { pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32 }
 }
@@ -177,16 +177,16 @@ thread_local! {
     static CALLBACKS: Cell<Option<Callbacks>> = const { Cell::new(None) };
 }
 
-/// Registers the transaction callbacks; [`watch_subtransactions`] registers the subtransaction callback. Called once
+/// Registers the transaction callbacks; [`register_subtransaction_callback`] registers the subtransaction callback. Called once
 /// per backend.
-pub fn watch(callbacks: Callbacks) {
+pub fn register_callbacks(callbacks: Callbacks) {
     CALLBACKS.set(Some(callbacks));
     // SAFETY: the callback lives as long as the library, which is never unloaded. pgrx's `register_xact_callback` is
     // not used because it does not clear its callbacks at PREPARE.
     unsafe { pg_sys::RegisterXactCallback(Some(transaction_event), null_mut()) };
 }
 
-pub fn watch_subtransactions() {
+pub fn register_subtransaction_callback() {
     // SAFETY: the callback lives as long as the library, which is never unloaded.
     unsafe { pg_sys::RegisterSubXactCallback(Some(subtransaction_event), null_mut()) };
 }

@@ -7,7 +7,7 @@ use pgrx::pg_sys::{self, Datum};
 ///
 /// # Safety
 /// `datum` is an uncompressed varlena with a four-byte header, and lives as long as `'a`.
-pub unsafe fn plain_image<'a>(datum: Datum) -> &'a [u8] {
+pub unsafe fn plain_varlena<'a>(datum: Datum) -> &'a [u8] {
     // SAFETY: the caller guarantees a plain varlena, whose header holds its size.
     unsafe {
         let plain = datum.cast_mut_ptr::<pg_sys::varlena>();
@@ -15,7 +15,7 @@ pub unsafe fn plain_image<'a>(datum: Datum) -> &'a [u8] {
     }
 }
 
-macro_rules! of_an_image {
+macro_rules! impl_from_varlena {
     ($($name:ident)*) => {
         $(impl<'a> $name<'a> {
             /// Wraps a varlena, including its four-byte header.
@@ -23,16 +23,16 @@ macro_rules! of_an_image {
             /// # Safety
             /// The header holds the slice's length, and the content is a valid value of this type, because the
             /// server reads it without checks.
-            pub unsafe fn from_image(image: &'a [u8]) -> Self {
-                debug_assert!(image.len() >= VARLENA_HEADER);
+            pub unsafe fn from_varlena(varlena: &'a [u8]) -> Self {
+                debug_assert!(varlena.len() >= VARLENA_HEADER);
                 // SAFETY: the type is `repr(transparent)` over the slice, and the caller guarantees its content.
-                unsafe { core::mem::transmute::<&'a [u8], $name<'a>>(image) }
+                unsafe { core::mem::transmute::<&'a [u8], $name<'a>>(varlena) }
             }
         })*
     };
 }
 
-of_an_image!(Text Json Array);
+impl_from_varlena!(Text Json Array);
 
 /// Converts a value to a datum, or to `None` for SQL NULL. A by-reference datum points into the value's memory.
 pub fn datum(value: Value<'_>) -> Option<Datum> {
@@ -41,9 +41,9 @@ pub fn datum(value: Value<'_>) -> Option<Datum> {
         Value::Bool(b) => Some(Datum::from(b)),
         Value::Bigint(n) | Value::Timestamp(n) => Some(Datum::from(n)),
         Value::Int(n) => Some(Datum::from(n)),
-        Value::Text(text) => Some(Datum::from(text.image().as_ptr())),
-        Value::Json(json) => Some(Datum::from(json.image().as_ptr())),
-        Value::Texts(array) | Value::Jsons(array) => Some(Datum::from(array.image().as_ptr())),
+        Value::Text(text) => Some(Datum::from(text.varlena().as_ptr())),
+        Value::Json(json) => Some(Datum::from(json.varlena().as_ptr())),
+        Value::Texts(array) | Value::Jsons(array) => Some(Datum::from(array.varlena().as_ptr())),
         Value::Uuid(bytes) | Value::Interval(bytes) => Some(Datum::from(bytes.as_ptr())),
     }
 }

@@ -18,7 +18,7 @@ use pgrx::pg_sys::{self, LockTagType, TransactionId};
 /// The result of a wait for another transaction.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitResult {
+pub enum Wait {
     /// There was no transaction to wait for.
     NotNeeded,
     Ended,
@@ -142,27 +142,27 @@ fn arm(set: Option<Set>) {
 }
 
 /// Runs `wait`, which must have no side effects, and cancels its lock wait when the limit has passed.
-fn within(limit: Option<Duration>, wait: impl FnOnce()) -> WaitResult {
+fn within(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
     let Some(limit) = limit else {
         wait();
-        return WaitResult::Ended;
+        return Wait::Ended;
     };
     if limit.is_zero() {
-        return WaitResult::TimedOut;
+        return Wait::TimedOut;
     }
     let limit = Limit::set(limit);
     let waited = || {
         wait();
         Ok::<(), ()>(())
     };
-    errors::translating(waited, |raised| limit.has_ended(raised).then_some(()))
-        .map_or(WaitResult::TimedOut, |()| WaitResult::Ended)
+    errors::map_pg_error(waited, |raised| limit.has_ended(raised).then_some(()))
+        .map_or(Wait::TimedOut, |()| Wait::Ended)
 }
 
 /// Waits until a transaction ends, or until the limit passes (`None` for no limit).
-pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> WaitResult {
+pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> Wait {
     if compat::has_ended(transaction) {
-        return WaitResult::Ended;
+        return Wait::Ended;
     }
     // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits
     // for.
@@ -178,11 +178,7 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> W
 
 /// Like [`for_transaction`], but waits only until the transaction completes its speculative insertion (ON CONFLICT).
 /// The wait is brief, unless that insertion is itself waiting on an index that a user added to the table.
-pub fn for_speculation(
-    transaction: TransactionId,
-    token: u32,
-    limit: Option<Duration>,
-) -> WaitResult {
+pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> Wait {
     // SAFETY: `SpeculativeInsertionWait` only waits for the lock on the insertion's token, and releases it.
     within(limit, || unsafe {
         pg_sys::SpeculativeInsertionWait(transaction, token);
@@ -191,29 +187,29 @@ pub fn for_speculation(
 
 /// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. Rolling
 /// back the subtransaction cleans up the canceled lock wait.
-pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<WaitResult, E>) -> Result<WaitResult, E> {
+pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<Wait, E>) -> Result<Wait, E> {
     let waited = subtransaction::run(
         || match wait().map_err(Some)? {
-            WaitResult::TimedOut => {
+            Wait::TimedOut => {
                 errors::flush_error_state();
                 // An `Err` makes the subtransaction roll back.
                 Err(None)
             }
             result => Ok(result),
         },
-        |raised| raised.throw_again(),
+        |raised| raised.rethrow(),
     );
-    waited.or_else(|error| error.map_or(Ok(WaitResult::TimedOut), Err))
+    waited.or_else(|error| error.map_or(Ok(Wait::TimedOut), Err))
 }
 
 /// Runs `f`, and cancels its waits for other transactions once `limit` has elapsed. Waits inside triggers are exempt. A
 /// timeout returns the error `timed_out()`, which the caller must raise because nothing has been rolled back.
-pub fn limited<T, E>(
+pub fn with_timeout<T, E>(
     limit: Duration,
     f: impl FnOnce() -> Result<T, E>,
     timed_out: impl Fn() -> E,
 ) -> Result<T, E> {
     let f = || citus::limit_remote_waits(limit, f, &timed_out);
     let limit = Limit::set(limit);
-    errors::translating(f, |raised| limit.has_ended(raised).then(&timed_out))
+    errors::map_pg_error(f, |raised| limit.has_ended(raised).then(&timed_out))
 }

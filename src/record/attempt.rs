@@ -11,7 +11,7 @@ use crate::value::{Json, Row, Text, Value};
 const STORED_LEASE: i64 = STORED_LEASE_DAYS * 86_400_000_000;
 
 /// The `lease_until` of a released attempt: `-infinity`.
-pub const GIVEN_BACK: i64 = i64::MIN;
+pub const RELEASED_LEASE: i64 = i64::MIN;
 
 /// A fencing token: the UUID that identifies the current worker of an attempt.
 pub type FencingToken = [u8; 16];
@@ -29,10 +29,10 @@ pub struct AttemptSummary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lease {
     /// The lease is valid for this many more microseconds.
-    Runs(i64),
-    HasRunOut,
+    Valid(i64),
+    Expired,
     /// The attempt was released and has no worker.
-    GivenBack,
+    Released,
     /// `lease_until` is NULL or further ahead than the longest possible lease. The current worker can still finish the
     /// attempt, but no other caller can take it over.
     Missing,
@@ -42,10 +42,10 @@ impl Lease {
     pub fn at(lease_until: Option<i64>, now: i64) -> Self {
         match lease_until {
             None => Lease::Missing,
-            Some(GIVEN_BACK) => Lease::GivenBack,
+            Some(RELEASED_LEASE) => Lease::Released,
             Some(until) => match until.saturating_sub(now) {
-                ..=0 => Lease::HasRunOut,
-                left @ 1..=STORED_LEASE => Lease::Runs(left),
+                ..=0 => Lease::Expired,
+                left @ 1..=STORED_LEASE => Lease::Valid(left),
                 // No lease is this long, so the clock was set back or the record was modified outside the extension.
                 _ => Lease::Missing,
             },
@@ -248,7 +248,7 @@ fn uuid(value: Value<'_>) -> Option<FencingToken> {
 
 impl Record<'_> {
     /// Whether the request is still unfinished: its state is pending or unknown.
-    pub fn is_open(&self) -> bool {
+    pub fn is_unfinished(&self) -> bool {
         matches!(self.state, RecordState::Pending | RecordState::Unknown)
     }
 }
@@ -285,13 +285,13 @@ mod tests {
             lease_until: None,
             ..details
         };
-        let mut result = RecordResult::PRESENT;
+        let mut result = RecordResult::COMPLETED;
         (result.output.http_status, result.completed_at) = (Some(201), Some(9));
         let changed = found.with(&result, &ended);
         assert_eq!(changed.record.output, result.output);
         assert_eq!(changed.record.completed_at, Some(9));
         assert_eq!(changed.record.attempt.map(|a| a.lease_until), Some(None));
-        assert!(found.record.is_open() && !changed.record.is_open());
+        assert!(found.record.is_unfinished() && !changed.record.is_unfinished());
         assert_eq!((changed.details, changed.record.created_at), (ended, 7));
     }
 
@@ -322,7 +322,7 @@ mod tests {
     #[test]
     fn a_lease_of_thirty_days_is_still_honored() {
         let longest = 30 * 86_400_000_000;
-        assert!(matches!(Lease::at(Some(longest), 0), Lease::Runs(_)));
+        assert!(matches!(Lease::at(Some(longest), 0), Lease::Valid(_)));
         assert!(matches!(Lease::at(Some(longest + 1), 0), Lease::Missing));
     }
 }

@@ -3,7 +3,7 @@
 use crate::body;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
-use crate::json::{self, Difference, Recorded, RecordedComparison, View};
+use crate::json::{self, Difference, RecordedComparison, RecordedRequest, View};
 use crate::limits::MAX_DIFFERENCES;
 use crate::pg::jsonb::{self, Node};
 use crate::record::request::IncomingRequest;
@@ -14,7 +14,7 @@ use core::cell::OnceCell;
 /// A stored request prepared for comparison. Its rules are parsed once, however many requests it is compared with.
 pub struct StoredComparison<'r, 'a> {
     request: &'r StoredRequest<'a>,
-    ready: OnceCell<Recorded<'a>>,
+    ready: OnceCell<RecordedRequest<'a>>,
 }
 
 /// Whether a comparison only detects a mismatch, or also collects the differing paths.
@@ -137,12 +137,12 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
         if comparison.is_none() && stored.is_some_and(|stored| jsonb::equal(stored, incoming)) {
             return Ok(None);
         }
-        body::admit_compared("request", incoming)?;
+        body::check_compared("request", incoming)?;
         let ready = match self.ready.get() {
             Some(ready) => ready,
             None => {
                 let recorded = comparison.map_or(Ok(RecordedComparison::default()), read)?;
-                let ready = Recorded::new(recorded, stored.map(Node::from_json));
+                let ready = RecordedRequest::new(recorded, stored.map(Node::from_json));
                 self.ready.get_or_init(|| ready)
             }
         };

@@ -111,7 +111,7 @@ impl RecordResult<'_> {
 
     /// The result of a credit or a message: completed, without a response. Their tables have no result columns, so an
     /// existing row implies this result.
-    pub const PRESENT: RecordResult<'static> = RecordResult {
+    pub const COMPLETED: RecordResult<'static> = RecordResult {
         state: RecordState::Completed,
         ..RecordResult::PENDING
     };

@@ -73,9 +73,9 @@ impl<'a> Outcome<'a> {
         }
         let lease_until = record.attempt.and_then(|attempt| attempt.lease_until);
         let state = match Lease::at(lease_until, now) {
-            Lease::Runs(_) => ReportedState::InProgress,
-            Lease::GivenBack => ReportedState::Released,
-            Lease::HasRunOut | Lease::Missing => ReportedState::Expired,
+            Lease::Valid(_) => ReportedState::InProgress,
+            Lease::Released => ReportedState::Released,
+            Lease::Expired | Lease::Missing => ReportedState::Expired,
         };
         Outcome {
             state,
@@ -105,7 +105,7 @@ impl<'a> Outcome<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::attempt::{AttemptSummary, GIVEN_BACK};
+    use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
     use crate::record::StoredRequest;
 
     fn record(state: RecordState, lease_until: Option<i64>) -> Record<'static> {
@@ -142,7 +142,7 @@ mod tests {
         for (lease_until, state) in [
             (Some(101), ReportedState::InProgress),
             (Some(100), ReportedState::Expired),
-            (Some(GIVEN_BACK), ReportedState::Released),
+            (Some(RELEASED_LEASE), ReportedState::Released),
         ] {
             assert_eq!(reported(RecordState::Pending, lease_until), state);
             let completed = ReportedState::Stored(RecordState::Completed);

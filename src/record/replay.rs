@@ -80,7 +80,7 @@ fn decide<'a>(
     match (record.state, record.attempt) {
         (RecordState::Pending, None) => ReplayVerdict::OwnEffect,
         (RecordState::Pending, Some(attempt))
-            if matches!(Lease::at(attempt.lease_until, now), Lease::Runs(_)) =>
+            if matches!(Lease::at(attempt.lease_until, now), Lease::Valid(_)) =>
         {
             ReplayVerdict::InProgress
         }
@@ -90,7 +90,7 @@ fn decide<'a>(
 
 impl<'a> ReplayVerdict<'a> {
     /// Converts the verdict into the outcome to return, or the error to raise.
-    pub fn settle(self) -> Result<Outcome<'a>> {
+    pub fn into_result(self) -> Result<Outcome<'a>> {
         match self {
             ReplayVerdict::Replay(outcome) => Ok(outcome),
             ReplayVerdict::Mismatch(differences) => {

@@ -186,7 +186,7 @@ fn stored_body<'a>(
             };
             let comparison = contract
                 .comparison
-                .describe(keep, Node::from_json(body), identity);
+                .to_column(keep, Node::from_json(body), identity);
             (
                 request,
                 comparison.map(|column| jsonb::copy(memory, &column)),

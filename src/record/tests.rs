@@ -6,7 +6,7 @@ mod tests {
     use crate::identity::RecordTable;
     use crate::json::Difference;
     use crate::pg::numeric::tests::json_number;
-    use crate::record::attempt::{AttemptSummary, GIVEN_BACK};
+    use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
     use crate::record::compare::StoredComparison;
     use crate::record::outcome::ReportedState;
     use crate::record::replay::{replay, ReplayVerdict};
@@ -104,7 +104,7 @@ mod tests {
         );
         assert_eq!(message(Some(0)), RecordState::Gone);
         let accepted = |request: &StoredRequest<'static>| {
-            let record = stored(RecordTable::Messages, request, &RecordResult::PRESENT);
+            let record = stored(RecordTable::Messages, request, &RecordResult::COMPLETED);
             (record.state, record.request)
         };
         for message in [None, response, Some(Json::null())] {
@@ -118,7 +118,7 @@ mod tests {
         }
         let abandoned = (RecordState::Abandoned, StoredRequest::NOTHING);
         assert_eq!(accepted(&StoredRequest::NOTHING), abandoned);
-        assert_eq!(RecordResult::PRESENT.state, RecordState::Completed);
+        assert_eq!(RecordResult::COMPLETED.state, RecordState::Completed);
         let gone = StoredRequest::Message {
             message: Some(Json::null()),
             comparison: Some(Json::null()),
@@ -225,7 +225,7 @@ mod tests {
             let record = record(state, None);
             for number in [NUMBER, 2] {
                 let verdict = replay(&record, &incoming(number), 0);
-                assert_eq!(verdict.settle(), Err(error_like(&error)));
+                assert_eq!(verdict.into_result(), Err(error_like(&error)));
             }
             let asked = replay(&record, &IncomingRequest::Nothing, 0);
             assert!(matches!(asked, ReplayVerdict::Replay(_)));
@@ -258,8 +258,8 @@ mod tests {
             let expired = verdict(RecordState::Pending, attempt(lease_until));
             assert_eq!(expired, ReplayVerdict::Unsettled, "{lease_until:?}");
         }
-        let given_back = verdict(RecordState::Pending, attempt(Some(GIVEN_BACK)));
-        assert_eq!(given_back, ReplayVerdict::Unsettled);
+        let released = verdict(RecordState::Pending, attempt(Some(RELEASED_LEASE)));
+        assert_eq!(released, ReplayVerdict::Unsettled);
         let unknown = verdict(RecordState::Unknown, attempt(Some(101)));
         assert_eq!(unknown, ReplayVerdict::Unsettled);
     }

@@ -5,7 +5,7 @@ use crate::attempt::abandon;
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::outcome_row::pack;
+use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
 use crate::once::result::performed;
 use crate::once::{unfinished, KeyedCall, Reservation};
@@ -13,7 +13,7 @@ use crate::pg::call::FunctionCall;
 use crate::pg::{citus, transaction};
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};
 use crate::request::find::is_visible;
-use crate::store::{Deadline, WaitResult};
+use crate::store::{Deadline, Wait};
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
 
@@ -31,7 +31,7 @@ fn abandon_request<'a>(
     let checked = arguments::open_request(call, scope, operation, request_key)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
     let outcome = abandon(&checked, deadline)?;
-    Ok(pack(call, &outcome, &checked.contract))
+    Ok(to_datum(call, &outcome, &checked.contract))
 }
 
 fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
@@ -53,7 +53,7 @@ fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outco
 fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::new(checked, IncomingRequest::Nothing, deadline)?;
-    if unfinished::is_busy() && unfinished::is_open(&call.identity.to_owned()).is_some() {
+    if unfinished::has_any() && unfinished::held_as(&call.identity.to_owned()).is_some() {
         return Err(Error::HeldByCaller);
     }
     if checked.operation == Operation::Credit {
@@ -77,7 +77,7 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
             }
             Ok(performed(abandoned, Some(created_at)))
         }
-        Reservation::Found(record) if record.is_open() && record.attempt.is_some() => {
+        Reservation::Found(record) if record.is_unfinished() && record.attempt.is_some() => {
             // Close the store to release its index locks. `abandon::abandon` locks the table again, and the lock order
             // requires a table to be locked before its indexes.
             store.close();
@@ -85,7 +85,7 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
         }
         Reservation::Found(record) => call
             .evaluate(store, &record, Durability::Synchronous)?
-            .settle(),
+            .into_result(),
     }
 }
 
@@ -98,7 +98,7 @@ fn abandon_credit<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Res
     if found.is_none() {
         // Fail in a read-only transaction instead of waiting: a standby cannot wait for a transaction on the primary.
         store.prevent_if_read_only();
-        if store.wait_for_holder(call.identity, call.deadline)? == WaitResult::TimedOut {
+        if store.wait_for_holder(call.identity, call.deadline)? == Wait::TimedOut {
             return Err(Error::InProgress);
         }
         found = store.find(call.identity)?;
@@ -106,7 +106,7 @@ fn abandon_credit<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Res
     match found {
         Some(record) if is_visible(checked, &record)? => call
             .evaluate(store, &record, Durability::Synchronous)?
-            .settle(),
+            .into_result(),
         _ => Err(Error::AbandonedCredit),
     }
 }

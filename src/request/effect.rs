@@ -93,7 +93,7 @@ impl<'a> UserEffect<'_, 'a> {
                 if contract.saves(&raised.sqlstate()) {
                     require_final(refused(store.memory(), &raised, store.now()))
                 } else {
-                    raised.throw_again()
+                    raised.rethrow()
                 }
             },
         );
@@ -106,7 +106,7 @@ impl<'a> UserEffect<'_, 'a> {
 
     /// Runs the effect for a call without a request key. No record is read or stored, so the effect runs on every call.
     pub fn run_without_key(&self, request: Json<'a>) -> Result<Outcome<'a>> {
-        self.checked.admit_without_key(request)?;
+        self.checked.check_without_key(request)?;
         let ended = self.run(&self.checked.store)?;
         Ok(match ended {
             EffectEnd::Final(result) => {

@@ -29,7 +29,7 @@ fn find_request<'a>(
 ) -> Result<Datum> {
     let checked = match arguments::open_request(call, scope, operation, request_key) {
         Err(Error::Scope) => {
-            arguments::open_request_by(call, Access::Support, scope, operation, request_key)
+            arguments::open_request_with(call, Access::Support, scope, operation, request_key)
         }
         checked => checked,
     }?;
@@ -64,7 +64,7 @@ fn idempotency_look<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let checked = arguments::open_request_by(call, Access::Read, scope, operation, request_key)?;
+    let checked = arguments::open_request_with(call, Access::Read, scope, operation, request_key)?;
     let status = inspect(&checked)?;
     let record = status.record.as_ref();
     let time = |time: Option<i64>| time.map_or(Value::Null, Value::Timestamp);
@@ -112,7 +112,7 @@ fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
             let outcome = || found(identity, &record, store.now());
             Ok(is_visible(checked, &record)?.then(outcome))
         }
-        None => checked.admit_key().map(|()| None),
+        None => checked.check_key_length().map(|()| None),
     }
 }
 
@@ -154,7 +154,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     } else {
         KeyStatus {
             record: None,
-            holder: Holder::Nobody,
+            holder: Holder::NoEntry,
             holder_node: None,
             held_since: None,
         }

@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::outcome_row::pack;
+use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
 use crate::once::result::{self, finished, is_finished_as, performed};
 use crate::once::unfinished::{self, ReservationKind};
@@ -35,7 +35,7 @@ fn reserve_request<'a>(
     let request = identity::require("request", request)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
     let outcome = reserve(&checked, request, deadline)?;
-    Ok(pack(call, &outcome, &checked.contract))
+    Ok(to_datum(call, &outcome, &checked.contract))
 }
 
 fn complete_request<'a>(
@@ -105,7 +105,7 @@ fn finish<'a>(
     let response = identity::require("response", response)?;
     let http_status = arguments::check_http_status(http_status)?;
     let outcome = finish_request(checked, state, response, http_status)?;
-    Ok(pack(call, &outcome, &checked.contract))
+    Ok(to_datum(call, &outcome, &checked.contract))
 }
 
 /// Reserves the key for this transaction, or replays the outcome of its existing record.
@@ -116,8 +116,8 @@ fn reserve<'a>(
 ) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::new(checked, checked.incoming(request), deadline)?;
-    let is_reserved = unfinished::is_busy()
-        && unfinished::is_open(&call.identity.to_owned()) == Some(ReservationKind::Reserved);
+    let is_reserved = unfinished::has_any()
+        && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Reserved);
     let record = if is_reserved {
         store.find(call.identity)?.ok_or(Error::Serialization)?
     } else {
@@ -137,7 +137,7 @@ fn reserve<'a>(
     };
     match call.evaluate(store, &record, Durability::Session)? {
         ReplayVerdict::OwnEffect if is_reserved => Ok(Outcome::acquired(record.created_at)),
-        verdict => verdict.settle(),
+        verdict => verdict.into_result(),
     }
 }
 
@@ -154,9 +154,9 @@ fn finish_request<'a>(
     arguments::require_final_status(&checked.contract, http_status, Error::transient_response)?;
     let result = finished(state, response, http_status, store.now());
     let stored = || result::stored(checked, result);
-    let identity = checked.as_reserved()?;
+    let identity = checked.reservation_identity()?;
     let owned = identity.to_owned();
-    if unfinished::is_open(&owned) == Some(ReservationKind::Reserved) {
+    if unfinished::held_as(&owned) == Some(ReservationKind::Reserved) {
         let created_at = store.transition(identity, RecordState::Pending, &stored())?;
         unfinished::finish(&owned, transaction::subtransaction_id());
         count::performed(checked.operation, state);
@@ -168,6 +168,6 @@ fn finish_request<'a>(
             _ => Err(Error::FinishedDifferently),
         };
     }
-    checked.admit_key()?;
+    checked.check_key_length()?;
     Err(Error::NotReserved)
 }

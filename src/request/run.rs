@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::identity;
-use crate::once::outcome_row::pack;
+use crate::once::outcome_row::to_datum;
 use crate::once::{arguments, once, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::commands::{self, InvalidCommand};
@@ -48,7 +48,8 @@ fn run_once<'a>(
         wait_timeout,
     };
     run(call, &arguments, |request| {
-        let function = EffectFunction::lookup(effect, EffectSignature::One).map_err(unsuitable)?;
+        let function =
+            EffectFunction::lookup(effect, EffectSignature::Single).map_err(unsuitable)?;
         Ok(function.prepare(call.memory()).run(call.memory(), request))
     })
 }
@@ -99,7 +100,7 @@ fn run<'a>(
         run: &|| run_effect(request),
     };
     if checked.request_key.is_none() {
-        return Ok(pack(
+        return Ok(to_datum(
             call,
             &effect.run_without_key(request)?,
             &checked.contract,
@@ -117,7 +118,7 @@ fn run<'a>(
         },
         OnceResult::Replayed(outcome) => outcome,
     };
-    Ok(pack(call, &outcome, &checked.contract))
+    Ok(to_datum(call, &outcome, &checked.contract))
 }
 
 fn unsuitable(unsuitable: UnsuitableEffect) -> Error {

@@ -64,20 +64,16 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
 /// Describes each table's differences from its installed definition.
 pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     let installation = store.installation();
-    let mut tables = vec![(installation.account()?, None, layout::parts_of_account())];
+    let mut tables = vec![(installation.account()?, None, layout::account_objects())];
     for layout in LAYOUTS {
         let relation = installation.record_table(layout.table)?;
-        tables.push((
-            relation,
-            layout.account_key,
-            layout::parts_of_record(layout),
-        ));
+        tables.push((relation, layout.account_key, layout::record_objects(layout)));
     }
     for (relation, table) in [
         (installation.positions()?, &POSITIONS),
         (installation.history()?, &HISTORY),
     ] {
-        tables.push((relation, None, layout::parts_of_auxiliary(table)));
+        tables.push((relation, None, layout::auxiliary_objects(table)));
     }
     let changes = |(relation, own_key, installed): &(TableRef, _, Vec<_>)| {
         let changes = eligibility::changes(*relation, *own_key, installed);

@@ -60,15 +60,15 @@ impl Store<'_> {
 
     /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
     /// updated.
-    pub fn move_balance(
+    pub fn update_balance(
         &self,
         account_id: i64,
         amount: i64,
         direction: Direction,
     ) -> Result<Option<i64>> {
-        match self.heap.move_balance(account_id, amount, direction)? {
+        match self.heap.update_balance(account_id, amount, direction)? {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.move_balance_by_sql(account_id, amount, direction),
+            Direct::Declined => self.update_balance_by_sql(account_id, amount, direction),
         }
     }
 

@@ -16,17 +16,17 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
     if HAS_WARNED.get() {
         return;
     }
-    let records = LAYOUTS.map(|layout| (layout.name, layout::parts_of_record(layout)));
+    let records = LAYOUTS.map(|layout| (layout.name, layout::record_objects(layout)));
     let others = [
-        (ACCOUNT, layout::parts_of_account()),
-        (HISTORY.name, layout::parts_of_auxiliary(&HISTORY)),
-        (POSITIONS.name, layout::parts_of_auxiliary(&POSITIONS)),
+        (ACCOUNT, layout::account_objects()),
+        (HISTORY.name, layout::auxiliary_objects(&HISTORY)),
+        (POSITIONS.name, layout::auxiliary_objects(&POSITIONS)),
     ];
     let added = others
         .into_iter()
         .chain(records)
-        .find_map(|(table, parts)| {
-            let is_added = |name: &String| parts.iter().all(|part| part.name != *name);
+        .find_map(|(table, objects)| {
+            let is_added = |name: &String| objects.iter().all(|object| object.name != *name);
             let column = extension::column_names(find_table(table)?)
                 .into_iter()
                 .find(is_added)?;
@@ -34,7 +34,7 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
         });
     if let Some((table, column)) = added {
         HAS_WARNED.set(true);
-        errors::advise(
+        errors::warning_with_hint(
             &format!("column \"{column}\" was added to table \"{table}\" of extension \"idempotency\""),
             "pg_dump omits the column's definition, so a restore will fail to load the table's rows.",
             "Move the data to a separate table with the same primary key, and drop the column.",

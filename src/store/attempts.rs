@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::pg::transaction;
 use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::{Direct, IndexLookup};
-use crate::store::{Deadline, NewRecord, Store, WaitResult};
+use crate::store::{Deadline, NewRecord, Store, Wait};
 
 /// Whose roles and application name a history entry shows.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ impl<'a> Store<'a> {
         let Direct::Done(found) = self.heap.find_attempt(identity) else {
             return self.find_attempt_by_sql(identity);
         };
-        self.is_free.set(matches!(found, IndexLookup::NoEntry));
+        self.was_absent.set(matches!(found, IndexLookup::NoEntry));
         found.row().map(|row| self.read_attempt(&row)).transpose()
     }
 
@@ -32,11 +32,7 @@ impl<'a> Store<'a> {
     }
 
     /// Waits for a transaction that is inserting or changing the record. Leaves it to the caller to count a timeout.
-    pub fn wait_for_change(
-        &self,
-        identity: Identity<'a>,
-        deadline: Deadline,
-    ) -> Result<WaitResult> {
+    pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<Wait> {
         let (result, _) = self.wait_until_idle(identity, deadline)?;
         Ok(result)
     }
@@ -51,7 +47,7 @@ impl<'a> Store<'a> {
         let attempt = self.attempt_values(details);
         match self
             .heap
-            .reserve_attempt(new, &attempt, self.is_free.take())
+            .reserve_attempt(new, &attempt, self.was_absent.take())
         {
             Direct::Done(created_at) => Ok(created_at),
             Direct::Declined => self.reserve_attempt_by_sql(new, &attempt),

@@ -61,7 +61,7 @@ fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) ->
     let run = StatementRun {
         arguments: &[Value::Text(operation)],
         result_types: &[ColumnType::Json],
-        table: installation.named(table),
+        table: installation.named_table(table),
     };
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;
     Ok(match rows.first().map(Vec::as_slice) {

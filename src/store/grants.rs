@@ -21,7 +21,7 @@ pub struct CallerGrants {
     installation: u64,
     memberships: u64,
     /// True for the table owner, its members and superusers, who need no grant.
-    pub free: bool,
+    pub is_owner: bool,
     pub grants: Vec<Grant>,
 }
 
@@ -56,8 +56,8 @@ impl CallerGrants {
         }
         let table = installation.grants()?;
         let owner = table.owner;
-        let free = roles::has_privileges_of(user, owner);
-        let grants = if free {
+        let is_owner = roles::has_privileges_of(user, owner);
+        let grants = if is_owner {
             Vec::new()
         } else {
             let all = all_grants(installation, memory, table)?;
@@ -69,7 +69,7 @@ impl CallerGrants {
             user,
             installation: installation.epoch(),
             memberships,
-            free,
+            is_owner,
             grants,
         });
         CACHED.replace(Some(Rc::clone(&permit)));
@@ -97,7 +97,7 @@ fn all_grants(
             ColumnType::Text,
             ColumnType::Text,
         ],
-        table: installation.named(table),
+        table: installation.named_table(table),
     };
     let rows = roles::as_owner(table.owner, || spi::read_latest(memory, plan, &run))?;
     let grants = rows.iter().filter_map(|row| {
@@ -105,7 +105,7 @@ fn all_grants(
             return None;
         };
         let scopes = match (scope, setting) {
-            (Value::Text(scope), _) if scope.bytes() == b"*" => Scopes::Every,
+            (Value::Text(scope), _) if scope.bytes() == b"*" => Scopes::All,
             (Value::Text(scope), _) => Scopes::One(scope.bytes().into()),
             (_, Value::Text(name)) => Scopes::Setting(CString::new(name.bytes()).ok()?),
             _ => return None,

@@ -6,7 +6,7 @@ use crate::identity::{Identity, Operation};
 use crate::pg::probe::{self, Holder};
 use crate::pg::{citus, waiting};
 use crate::store::counters::{self, Count};
-use crate::store::{layout, Deadline, Store, WaitResult};
+use crate::store::{layout, Deadline, Store, Wait};
 use std::time::Duration;
 
 impl<'a> Store<'a> {
@@ -40,14 +40,14 @@ impl<'a> Store<'a> {
         &self,
         identity: Identity<'a>,
         deadline: Deadline,
-    ) -> Result<(WaitResult, Holder)> {
-        let mut result = WaitResult::NotNeeded;
+    ) -> Result<(Wait, Holder)> {
+        let mut result = Wait::NotNeeded;
         loop {
             let holder = self.holder(identity)?;
             match self.wait_for(holder, identity.operation(), deadline) {
-                WaitResult::NotNeeded => return Ok((result, holder)),
-                WaitResult::Ended => result = WaitResult::Ended,
-                WaitResult::TimedOut => return Ok((WaitResult::TimedOut, holder)),
+                Wait::NotNeeded => return Ok((result, holder)),
+                Wait::Ended => result = Wait::Ended,
+                Wait::TimedOut => return Ok((Wait::TimedOut, holder)),
             }
         }
     }
@@ -58,13 +58,13 @@ impl<'a> Store<'a> {
         holder: Holder,
         operation: Operation<'_>,
         deadline: Deadline,
-    ) -> WaitResult {
-        let limit = deadline.left();
+    ) -> Wait {
+        let limit = deadline.remaining();
         if holder.transaction().is_some() && limit != Some(Duration::ZERO) {
             self.count_wait(operation);
         }
         match holder {
-            Holder::Unknown | Holder::Nobody | Holder::Settled => WaitResult::NotNeeded,
+            Holder::Unknown | Holder::NoEntry | Holder::RowExists => Wait::NotNeeded,
             Holder::Speculative(xid, token) => waiting::for_speculation(xid, token, limit),
             Holder::Transaction(xid) => waiting::for_transaction(xid, limit),
         }
@@ -105,9 +105,9 @@ impl<'a> Store<'a> {
         statement: impl FnOnce() -> Result<T>,
         timed_out: impl Fn() -> Error,
     ) -> Result<T> {
-        match deadline.left() {
+        match deadline.remaining() {
             None => statement(),
-            Some(limit) => waiting::limited(limit, statement, timed_out),
+            Some(limit) => waiting::with_timeout(limit, statement, timed_out),
         }
     }
 }

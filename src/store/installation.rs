@@ -41,7 +41,7 @@ const TABLES: [ExtensionTable; 11] = [
 ];
 
 impl ExtensionTable {
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         TABLES.into_iter().find(|table| table.name() == name)
     }
 
@@ -179,7 +179,7 @@ impl Installation {
 
     /// Returns the table's qualified name, OID and owner. Before running a statement, `pg::spi` verifies that the name
     /// still refers to that OID and owner.
-    pub fn named(&self, table: TableRef) -> NamedTable<'_> {
+    pub fn named_table(&self, table: TableRef) -> NamedTable<'_> {
         NamedTable {
             schema: &self.schema,
             name: table.name,
@@ -202,7 +202,7 @@ impl Installation {
 
     /// Whether the table's qualified name still resolves to the same OID and owner.
     pub fn still_resolves(&self, table: TableRef) -> bool {
-        let member = ExtensionTable::named(table.name);
+        let member = ExtensionTable::from_name(table.name);
         let found = member.map(|member| find(member, self.namespace, self.extension));
         matches!(found, Some(TableLookup::Table(found)) if found == table)
             && extension::schema_name(self.namespace).as_deref() == Some(&*self.schema)
@@ -250,7 +250,7 @@ impl Installation {
 
     /// Returns the OID of the named table, unless it is missing or a call on this Citus node must not use it.
     fn usable_table(&self, name: &str) -> Option<Oid> {
-        let found = match ExtensionTable::named(name)? {
+        let found = match ExtensionTable::from_name(name)? {
             ExtensionTable::Account => self.account(),
             ExtensionTable::Records(table) => self.record_table(table),
             other => self.shared_table(other),
@@ -316,7 +316,7 @@ impl Installation {
 /// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of
 /// the called function, which may have been moved to a schema with an unrelated table of the same name.
 fn find(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
-    let found = extension::look_up(member.name(), namespace)
+    let found = extension::lookup_relation(member.name(), namespace)
         .filter(|found| extension != Oid::INVALID && extension::of_table(found.oid) == extension);
     match found {
         Some(found) => match found.other_kind {

@@ -35,7 +35,7 @@ pub fn now() -> i64 {
     now
 }
 
-/// Notes that this transaction has written a record, so that [`note`] checks whether it commits late.
+/// Notes that this transaction has written a record, so that [`insert_if_late`] checks whether it commits late.
 pub fn note_write() {
     HAS_WRITTEN.set(true);
     if FIRST_TIME.get().is_none() {
@@ -51,7 +51,7 @@ pub fn clear() {
 
 /// Adds the transaction to `idempotency_late_transaction` if it wrote records and commits late or is being prepared.
 /// This runs before every commit of the session, so the cheapest tests come first.
-pub fn note(is_prepared: bool) {
+pub fn insert_if_late(is_prepared: bool) {
     let (true, Some(first_time)) = (HAS_WRITTEN.get(), FIRST_TIME.get()) else {
         return;
     };
@@ -84,7 +84,7 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
             Value::Timestamp(transaction::clock())
         };
         let LateColumns { ranges, periods } = LateColumns::lookup(table.oid);
-        let statement = ranges.then(|| late::note(&installation.schema, periods));
+        let statement = ranges.then(|| late::insert(&installation.schema, periods));
         let arguments = [
             Value::Text(memory.text(&ids)),
             seen_at,
@@ -94,11 +94,11 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
             // The statement for the table of 0.1.0 has no third parameter.
             arguments: &arguments[..if statement.is_some() { 3 } else { 2 }],
             result_types: &[],
-            table: installation.named(table),
+            table: installation.named_table(table),
         };
         let plan = |connection: &_| match &statement {
             Some(statement) => plans::lookup_generated(connection, installation, statement),
-            None => plans::lookup(connection, installation, Action::NoteLate, RunAs::Owner),
+            None => plans::lookup(connection, installation, Action::InsertLate, RunAs::Owner),
         };
         // An error returned here means that `idempotency_late_transaction` was replaced concurrently. It can be
         // ignored, because purges no longer read the old table.
@@ -119,7 +119,7 @@ mod tests {
         check("SELECT accept_message('s', 'late')");
         // As if the clock had stepped back by an hour after the transaction began.
         super::FIRST_TIME.set(Some(super::now() - 3_600_000_000));
-        super::note(false);
+        super::insert_if_late(false);
         check("SELECT started_at < now() - interval '59 min' FROM idempotency_late_transaction");
     }
 }

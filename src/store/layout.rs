@@ -5,10 +5,10 @@
 
 mod auxiliary;
 
-pub use auxiliary::{entry, parts_of_auxiliary, HISTORY, POSITIONS};
+pub use auxiliary::{auxiliary_objects, entry, HISTORY, POSITIONS};
 
 use crate::identity::RecordTable;
-use crate::pg::catalog::Part;
+use crate::pg::catalog::TableObject;
 use crate::pg::values;
 use crate::value::{column, Column, ColumnType};
 
@@ -40,8 +40,8 @@ pub struct Layout {
 #[derive(Debug)]
 pub struct LeaseIndex {
     pub name: &'static str,
-    /// The index's columns and deparsed predicate, in the format of [`Part::facts`].
-    pub facts: &'static str,
+    /// The index's columns and deparsed predicate, in the format of [`TableObject::definition`].
+    pub definition: &'static str,
     pub columns: [&'static str; 2],
 }
 
@@ -52,14 +52,15 @@ static DEBITS: Layout = Layout {
     primary_key: "request_result_pkey",
     account_key: Some("request_result_account_id_fkey"),
     key: &[
-        column("account_id", ColumnType::Bigint).that("not null"),
-        column("operation", ColumnType::Text).that("not null"),
-        column("request_key", ColumnType::Text).that("not null"),
+        column("account_id", ColumnType::Bigint).with_constraints("not null"),
+        column("operation", ColumnType::Text).with_constraints("not null"),
+        column("request_key", ColumnType::Text).with_constraints("not null"),
     ],
-    request: &[column("request", ColumnType::Json).that("not null")],
-    result: &[column("response", ColumnType::Json).that("not null")],
+    request: &[column("request", ColumnType::Json).with_constraints("not null")],
+    result: &[column("response", ColumnType::Json).with_constraints("not null")],
     attempt: &[],
-    created_at: column("created_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
+    created_at: column("created_at", ColumnType::Timestamp)
+        .with_constraints("not null = clock_timestamp()"),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -72,17 +73,18 @@ static CREDITS: Layout = Layout {
     primary_key: "processed_message_pkey",
     account_key: Some("processed_message_account_id_fkey"),
     key: &[
-        column("subscriber", ColumnType::Text).that("not null"),
-        column("message_id", ColumnType::Uuid).that("not null"),
+        column("subscriber", ColumnType::Text).with_constraints("not null"),
+        column("message_id", ColumnType::Uuid).with_constraints("not null"),
     ],
     request: &[
-        column("account_id", ColumnType::Bigint).that("not null"),
+        column("account_id", ColumnType::Bigint).with_constraints("not null"),
         column("amount", ColumnType::Bigint),
         column("message", ColumnType::Json),
     ],
     result: &[],
     attempt: &[],
-    created_at: column("processed_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
+    created_at: column("processed_at", ColumnType::Timestamp)
+        .with_constraints("not null = clock_timestamp()"),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -95,8 +97,8 @@ static MESSAGES: Layout = Layout {
     primary_key: "accepted_message_pkey",
     account_key: None,
     key: &[
-        column("subscriber", ColumnType::Text).that("not null"),
-        column("message_id", ColumnType::Text).that("not null"),
+        column("subscriber", ColumnType::Text).with_constraints("not null"),
+        column("message_id", ColumnType::Text).with_constraints("not null"),
     ],
     request: &[
         column("message", ColumnType::Json),
@@ -104,7 +106,8 @@ static MESSAGES: Layout = Layout {
     ],
     result: &[],
     attempt: &[],
-    created_at: column("accepted_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
+    created_at: column("accepted_at", ColumnType::Timestamp)
+        .with_constraints("not null = clock_timestamp()"),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -117,16 +120,16 @@ static REQUESTS: Layout = Layout {
     primary_key: "idempotency_record_pkey",
     account_key: None,
     key: &[
-        column("scope", ColumnType::Text).that("not null"),
-        column("operation", ColumnType::Text).that("not null"),
-        column("request_key", ColumnType::Text).that("not null"),
+        column("scope", ColumnType::Text).with_constraints("not null"),
+        column("operation", ColumnType::Text).with_constraints("not null"),
+        column("request_key", ColumnType::Text).with_constraints("not null"),
     ],
     request: &[
         column("request", ColumnType::Json),
         column("comparison", ColumnType::Json),
     ],
     result: &[
-        column("state", ColumnType::Text).that("not null = 'pending'::text"),
+        column("state", ColumnType::Text).with_constraints("not null = 'pending'::text"),
         column("response", ColumnType::Json),
         column("http_status", ColumnType::Int),
         column("sqlstate", ColumnType::Text),
@@ -139,7 +142,8 @@ static REQUESTS: Layout = Layout {
         column("attempt", ColumnType::Int),
         column("lease_until", ColumnType::Timestamp),
     ],
-    created_at: column("created_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
+    created_at: column("created_at", ColumnType::Timestamp)
+        .with_constraints("not null = clock_timestamp()"),
     others: &[
         column("token", ColumnType::Uuid),
         column("recovery_point", ColumnType::Text),
@@ -148,7 +152,7 @@ static REQUESTS: Layout = Layout {
     ],
     lease_index: Some(LeaseIndex {
         name: "idempotency_record_unfinished_idx",
-        facts: "operation, lease_until where (lease_until IS NOT NULL)",
+        definition: "operation, lease_until where (lease_until IS NOT NULL)",
         columns: ["operation", "lease_until"],
     }),
     checks: &[(
@@ -176,8 +180,8 @@ pub const ACCOUNT: &str = "account";
 
 /// The columns of `account`, key first.
 pub static ACCOUNT_COLUMNS: [Column; 2] = [
-    column("account_id", ColumnType::Bigint).that("not null"),
-    column("balance", ColumnType::Bigint).that("not null"),
+    column("account_id", ColumnType::Bigint).with_constraints("not null"),
+    column("balance", ColumnType::Bigint).with_constraints("not null"),
 ];
 
 /// The name of the table that stores the access granted to each role.
@@ -191,7 +195,7 @@ pub const SECRET: &str = "idempotency_provider_secret";
 
 /// The column that holds the provider secret.
 pub static SECRET_COLUMN: Column =
-    column("secret", ColumnType::Uuid).that("not null = gen_random_uuid()");
+    column("secret", ColumnType::Uuid).with_constraints("not null = gen_random_uuid()");
 
 /// The name of the table that lists transactions that committed long after writing a record.
 pub const LATE: &str = "idempotency_late_transaction";
@@ -223,71 +227,74 @@ pub fn is_arbiter(primary_key: &str, constraint: &str) -> bool {
 }
 
 /// The installed columns, indexes and constraints of a record table.
-pub fn parts_of_record(layout: &Layout) -> Vec<Part> {
+pub fn record_objects(layout: &Layout) -> Vec<TableObject> {
     let columns = layout.key.iter().chain(layout.read()).chain(layout.others);
-    let mut parts = keyed(columns, layout.primary_key, layout.key);
+    let mut objects = keyed(columns, layout.primary_key, layout.key);
     let index = layout.lease_index.iter();
-    parts.extend(index.map(|index| Part::new("index", index.name, index.facts)));
+    objects.extend(index.map(|index| TableObject::new("index", index.name, index.definition)));
     let key = layout.account_key.iter();
-    parts.extend(key.map(|name| Part::new("constraint", *name, "account_id of account")));
+    objects.extend(key.map(|name| TableObject::new("constraint", *name, "account_id of account")));
     let checks = layout.checks.iter();
-    parts.extend(checks.map(|(name, check)| Part::new("constraint", *name, *check)));
-    parts
+    objects.extend(checks.map(|(name, check)| TableObject::new("constraint", *name, *check)));
+    objects
 }
 
 /// The installed columns, index and constraint of `account`.
-pub fn parts_of_account() -> Vec<Part> {
+pub fn account_objects() -> Vec<TableObject> {
     let key = &ACCOUNT_COLUMNS[..1];
-    let mut parts = keyed(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
-    parts.push(Part::new(
+    let mut objects = keyed(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
+    objects.push(TableObject::new(
         "constraint",
         "account_balance_check",
         "(balance >= 0)",
     ));
-    parts
+    objects
 }
 
 fn keyed<'c>(
     columns: impl Iterator<Item = &'c Column>,
     primary_key: &str,
     key: &[Column],
-) -> Vec<Part> {
+) -> Vec<TableObject> {
     let names: Vec<&str> = key.iter().map(|column| column.name).collect();
-    let index = Part::new(
+    let index = TableObject::new(
         "index",
         primary_key,
         format!("primary {}", names.join(", ")),
     );
-    columns.map(part).chain([index]).collect()
+    columns.map(column_object).chain([index]).collect()
 }
 
 /// Describes a column by type OID, collation, nullability and default.
-pub fn part(column: &Column) -> Part {
+pub fn column_object(column: &Column) -> TableObject {
     let type_ = values::type_of(column.kind).to_u32();
     let collation = match column.kind {
         ColumnType::Text | ColumnType::Texts => " C",
         _ => "",
     };
-    let facts = format!("{type_}{collation} {}", column.rest);
-    Part::new("column", column.name, facts.trim_end())
+    let definition = format!("{type_}{collation} {}", column.constraints);
+    TableObject::new("column", column.name, definition.trim_end())
 }
 
 /// Returns one message for each column, index, constraint or trigger that is missing, changed or added.
-pub fn differences(found: &[Part], installed: &[Part]) -> Vec<String> {
-    fn named<'p>(parts: &'p [Part], part: &Part) -> Option<&'p Part> {
-        let mut parts = parts.iter();
-        parts.find(|other| (other.kind, &other.name) == (part.kind, &part.name))
+pub fn differences(found: &[TableObject], installed: &[TableObject]) -> Vec<String> {
+    fn named<'p>(objects: &'p [TableObject], object: &TableObject) -> Option<&'p TableObject> {
+        let mut objects = objects.iter();
+        objects.find(|other| (other.kind, &other.name) == (object.kind, &object.name))
     }
-    let describe = |part: &Part, what: &str| format!("{} \"{}\" {what}", part.kind, part.name);
+    let describe =
+        |object: &TableObject, what: &str| format!("{} \"{}\" {what}", object.kind, object.name);
     let altered = installed
         .iter()
-        .filter_map(|part| match named(found, part) {
-            None => Some(describe(part, "is missing")),
-            Some(other) => (other != part).then(|| describe(part, "was changed")),
+        .filter_map(|object| match named(found, object) {
+            None => Some(describe(object, "is missing")),
+            Some(other) => (other != object).then(|| describe(object, "was changed")),
         });
-    let added = found.iter().filter(|part| named(installed, part).is_none());
+    let added = found
+        .iter()
+        .filter(|object| named(installed, object).is_none());
     altered
-        .chain(added.map(|part| describe(part, "was added")))
+        .chain(added.map(|object| describe(object, "was added")))
         .collect()
 }
 
@@ -314,19 +321,19 @@ mod tests {
 
     #[test]
     fn what_differs_is_named() {
-        let part = |name: &str, facts: &str| Part::new("column", name, facts);
-        let installed = [part("a", "20"), part("b", "25 C")];
-        let found = |parts: &[Part]| differences(parts, &installed);
+        let object = |name: &str, definition: &str| TableObject::new("column", name, definition);
+        let installed = [object("a", "20"), object("b", "25 C")];
+        let found = |objects: &[TableObject]| differences(objects, &installed);
         assert_eq!(found(&installed), [""; 0]);
         assert_eq!(
-            found(&[part("c", ""), part("b", "2950")]),
+            found(&[object("c", ""), object("b", "2950")]),
             [
                 "column \"a\" is missing",
                 "column \"b\" was changed",
                 "column \"c\" was added"
             ]
         );
-        let index = Part::new("index", "a", "20");
+        let index = TableObject::new("index", "a", "20");
         let added = found(&[&installed[..], &[index]].concat());
         assert_eq!(added, ["index \"a\" was added"]);
     }

@@ -25,7 +25,7 @@ mod shards;
 mod spi;
 mod statements;
 
-pub use crate::pg::waiting::WaitResult;
+pub use crate::pg::waiting::Wait;
 pub use attempts::Author;
 
 use crate::error::Result;
@@ -58,7 +58,7 @@ pub struct Store<'a> {
     /// The record table that the call uses.
     table: Option<RecordTable>,
     /// Whether the call's key had no index entry at the last lookup.
-    is_free: Cell<bool>,
+    was_absent: Cell<bool>,
     heap: HeapAccess<'a>,
 }
 
@@ -71,7 +71,7 @@ impl Drop for Store<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Opens the store for the extension schema that contains `function`. The store uses SQL until [`Store::on`]
+    /// Opens the store for the extension schema that contains `function`. The store uses SQL until [`Store::for_table`]
     /// enables direct access.
     pub fn open(function: Oid, memory: Memory<'a>) -> Result<Self> {
         let installation = Installation::lookup(function)?;
@@ -85,12 +85,12 @@ impl<'a> Store<'a> {
             xmins: RefCell::default(),
             may_write: true,
             table: None,
-            is_free: Cell::new(false),
+            was_absent: Cell::new(false),
         })
     }
 
     /// Enables direct access to a record table, if the table is eligible.
-    pub fn on(mut self, table: RecordTable) -> Result<Self> {
+    pub fn for_table(mut self, table: RecordTable) -> Result<Self> {
         self.table = Some(table);
         access_path::set_last(self.heap.enable(table)?);
         Ok(self)
@@ -162,7 +162,7 @@ impl Deadline {
     }
 
     /// The remaining time; `None` means no limit.
-    pub fn left(self) -> Option<Duration> {
+    pub fn remaining(self) -> Option<Duration> {
         self.until
             .map(|until| until.saturating_duration_since(Instant::now()))
     }
@@ -180,7 +180,7 @@ pub struct NewRecord<'r, 'a> {
     pub result: &'r RecordResult<'a>,
     /// The account whose balance the call will update after this insert, if any. That update locks the account's row,
     /// so a direct insert needs no foreign key trigger.
-    pub moved_account: Option<i64>,
+    pub updated_account: Option<i64>,
     /// Limits the wait for a concurrent insert of the same key.
     pub deadline: Deadline,
 }

@@ -3,7 +3,7 @@
 use crate::pg::durability::UNKNOWN_XMIN;
 use crate::pg::spi::{Connection, PreparedPlan};
 use crate::store::installation::Installation;
-use crate::store::statements::{self, Action, OnAttempts, Statement};
+use crate::store::statements::{self, Action, AttemptAction, Statement};
 use core::cell::RefCell;
 use std::collections::HashMap;
 
@@ -54,7 +54,7 @@ pub fn lookup(
             statement.text = statement.text.replacen(statements::XMIN, &unknown, 1);
         }
         match action {
-            Action::ReserveMessages | Action::Attempt(OnAttempts::ListStaleOnShards) => {
+            Action::ReserveMessages | Action::Attempt(AttemptAction::ListStaleOnShards) => {
                 connection.prepare(&statement.text, &statement.parameters)
             }
             _ => connection.prepare_by_index(&statement.text, &statement.parameters),

@@ -135,7 +135,7 @@ impl<'a> Store<'a> {
         let run = StatementRun {
             arguments,
             result_types,
-            table: self.installation.named(relation),
+            table: self.installation.named_table(relation),
         };
         let plan = |connection: &_| plans::lookup(connection, &self.installation, action, run_as);
         let execute = || {
@@ -167,13 +167,13 @@ impl<'a> Store<'a> {
             let constraint = raised.unique_violation_of(schema, table)?;
             layout::is_arbiter(primary_key, &constraint).then_some(Error::Serialization)
         };
-        errors::translating(
-            || match deadline.left() {
+        errors::map_pg_error(
+            || match deadline.remaining() {
                 None => insert(),
                 // Another transaction may have inserted the key since this call last checked. The limit applies only to
                 // the wait for that transaction, not to waits in a foreign key check or a trigger.
                 Some(limit) => {
-                    waiting::limited(limit, insert, || Self::fail_with_timeout(operation))
+                    waiting::with_timeout(limit, insert, || Self::fail_with_timeout(operation))
                 }
             },
             unsettled,
@@ -211,7 +211,7 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
-        if !new.deadline.is_finite() && !self.is_free.take() {
+        if !new.deadline.is_finite() && !self.was_absent.take() {
             self.count_wait_for(new.identity)?;
         }
         let operation = new.identity.operation();
@@ -274,7 +274,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    pub(super) fn move_balance_by_sql(
+    pub(super) fn update_balance_by_sql(
         &self,
         account_id: i64,
         amount: i64,

@@ -14,8 +14,8 @@ mod messages;
 pub mod purge;
 mod records;
 
-pub use attempts::OnAttempts;
-pub use purge::OnPurge;
+pub use attempts::AttemptAction;
+pub use purge::PurgeAction;
 
 use crate::identity::RecordTable;
 use crate::value::ColumnType;
@@ -31,18 +31,18 @@ pub enum Action {
     DeleteReservation,
     FindMessages,
     ReserveMessages,
-    WithdrawMessages,
+    DeleteMessages,
     Position,
     Advance,
-    Attempt(OnAttempts),
+    Attempt(AttemptAction),
     Balance,
     Debit,
     Credit,
     Grants,
     Contract,
-    Purge(OnPurge),
+    Purge(PurgeAction),
     ForgetRequests,
-    NoteLate,
+    InsertLate,
     SyncGrants,
 }
 
@@ -76,7 +76,7 @@ pub fn build(action: Action, schema: &str) -> Statement {
         Action::DeleteReservation => records::DELETE_RESERVATION,
         Action::FindMessages => messages::FIND_MANY,
         Action::ReserveMessages => messages::RESERVE_MANY,
-        Action::WithdrawMessages => messages::WITHDRAW_MANY,
+        Action::DeleteMessages => messages::DELETE_MANY,
         Action::Position => messages::FIND_POSITION,
         Action::Advance => messages::ADVANCE_POSITION,
         Action::Balance => accounts::BALANCE,
@@ -86,7 +86,7 @@ pub fn build(action: Action, schema: &str) -> Statement {
         Action::Grants => maintenance::GRANTS,
         Action::ForgetRequests => maintenance::FORGET_REQUESTS,
         Action::SyncGrants => maintenance::SYNC_GRANTS,
-        Action::NoteLate => maintenance::NOTE_LATE,
+        Action::InsertLate => maintenance::INSERT_LATE,
         Action::Attempt(action) => attempts::statement(action),
         Action::Purge(action) => return purge::statement(action, &schema),
     };

@@ -109,7 +109,7 @@ fn an_ended_attempt_does_not_change() {
     for lease in ends() {
         assert_eq!(
             lease.finish(TOKEN, RecordState::Completed),
-            Ok(Transition::HasEnded)
+            Ok(Transition::AlreadyFinished)
         );
         let reconciled = lease.reconcile(
             ReconcileVerdict::Retry,
@@ -118,7 +118,7 @@ fn an_ended_attempt_does_not_change() {
             &History::default(),
             100,
         );
-        assert_eq!(reconciled, Ok(Transition::HasEnded));
+        assert_eq!(reconciled, Ok(Transition::AlreadyFinished));
         assert!(lease.checkpoint(TOKEN, 200).is_err());
         assert!(lease.mark_unknown(TOKEN, 100).is_err());
         assert!(lease.release(TOKEN).is_err());
@@ -167,7 +167,7 @@ fn an_attempt_is_reconciled_only_after_its_lease() {
                 &history(&[Begun, ReconciledRetry]),
                 100,
             ),
-            Transition::HasEnded => Ok(step),
+            Transition::AlreadyFinished => Ok(step),
         });
     assert!(twice.is_err(), "two operators cannot both win");
 }
@@ -363,7 +363,7 @@ fn no_sequence_of_calls_lets_two_workers_act() {
             let stays = next.state == lease.state;
             assert!(stays || lease.state.may_become(next.state), "{of}");
             assert!(!lease.state.is_final(), "{of}");
-            let is_live = matches!(Lease::at(lease.lease_until, now), Lease::Runs(_));
+            let is_live = matches!(Lease::at(lease.lease_until, now), Lease::Valid(_));
             if (2..=6).contains(&action) {
                 assert_eq!(lease.token, Some(shown), "by the current token: {of}");
             } else if lease.state == RecordState::Pending {

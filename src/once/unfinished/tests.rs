@@ -37,8 +37,8 @@ fn a_rollback_drops_new_reservations_and_reopens_finished_ones() {
     assert!(finish(&identity("outer"), 2));
     assert!(finish(&identity("inner"), 2));
     subtransaction_ended(2, None);
-    assert_eq!(is_open(&identity("outer")), Some(ReservationKind::Reserved));
-    assert_eq!(is_open(&identity("inner")), None);
+    assert_eq!(held_as(&identity("outer")), Some(ReservationKind::Reserved));
+    assert_eq!(held_as(&identity("inner")), None);
     assert!(!has_finished(&identity("inner")));
     assert_eq!(check(), Err(Error::unfinished(1)));
     assert!(finish(&identity("outer"), 1));
@@ -68,7 +68,7 @@ fn a_committed_subtransaction_passes_reservations_to_its_parent() {
     assert!(finish(&identity("a"), 2));
     subtransaction_ended(2, None);
     assert_eq!(check(), Ok(()));
-    assert_eq!(is_open(&identity("a")), None);
+    assert_eq!(held_as(&identity("a")), None);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_rollback_includes_committed_child_subtransactions() {
     assert!(finish(&identity("before"), 4));
     subtransaction_ended(4, None);
     assert_eq!(
-        is_open(&identity("before")),
+        held_as(&identity("before")),
         Some(ReservationKind::Reserved)
     );
     subtransaction_ended(2, None);
@@ -91,25 +91,25 @@ fn a_rollback_includes_committed_child_subtransactions() {
 fn a_running_effect_is_dropped_with_its_subtransaction() {
     open(identity("a"), ReservationKind::Running, 2);
     subtransaction_ended(3, None);
-    assert_eq!(is_open(&identity("a")), Some(ReservationKind::Running));
+    assert_eq!(held_as(&identity("a")), Some(ReservationKind::Running));
     subtransaction_ended(2, None);
-    assert_eq!(is_open(&identity("a")), None);
+    assert_eq!(held_as(&identity("a")), None);
     open(identity("b"), ReservationKind::Running, 3);
     subtransaction_ended(3, Some(2));
     subtransaction_ended(2, None);
-    assert_eq!(is_open(&identity("b")), None);
+    assert_eq!(held_as(&identity("b")), None);
 }
 
 #[test]
 fn reservations_and_running_effects_count_as_open() {
-    assert!(!is_busy());
+    assert!(!has_any());
     reserve("a", 1);
-    assert!(is_busy());
-    assert!(finish(&identity("a"), 1) && !is_busy());
+    assert!(has_any());
+    assert!(finish(&identity("a"), 1) && !has_any());
     open(identity("b"), ReservationKind::Running, 1);
-    assert!(is_busy());
+    assert!(has_any());
     close_running();
-    assert!(!is_busy());
+    assert!(!has_any());
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub fn limit_remote_waits<T, E>(
     // raised unchanged instead of as `timed_out()`.
     let may_translate = is_our_limit && shmem::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
-    let result = errors::translating(f, |error| {
+    let result = errors::map_pg_error(f, |error| {
         (may_translate && is_remote_timeout(error)).then(&timed_out)
     })?;
     set_remotely("lock_timeout", &previous);

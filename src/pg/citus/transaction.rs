@@ -25,7 +25,7 @@ pub fn atomically<T>(f: impl FnOnce() -> T) -> T {
     // SAFETY: the caller's memory context outlives this function.
     let memory = unsafe { Memory::current() };
     let (mut f, mut result) = (Some(f), None);
-    inside_executor(&mut || result = f.take().map(|f| memory.within(f)));
+    inside_executor(&mut || result = f.take().map(|f| memory.switch_to(f)));
     result.unwrap_or_else(|| unreachable!("SELECT without FROM returns one row"))
 }
 

@@ -187,7 +187,7 @@ impl Cursor {
         let aligned = || &container.0[start.next_multiple_of(WORD)..end];
         match kind {
             entry::STRING => Node::String(&container.0[start..end]),
-            entry::NUMBER => Node::Number(Numeric::of_image(aligned())),
+            entry::NUMBER => Node::Number(Numeric::from_varlena(aligned())),
             entry::FALSE => Node::Bool(false),
             entry::TRUE => Node::Bool(true),
             entry::CONTAINER => match Container(aligned()) {

@@ -21,7 +21,7 @@ mod tests {
             for row in rows {
                 let json: AnyElement = row.get(1).expect("a value").expect("not null");
                 // SAFETY: the column is jsonb; the copy lives as long as the query.
-                let json = unsafe { Memory::for_test().copied_json(json.datum()) };
+                let json = unsafe { Memory::for_test().copy_json(json.datum()) };
                 let size = |column| {
                     let size: i64 = row.get(column).expect("a size").expect("not null");
                     usize::try_from(size).expect("a size")

@@ -71,7 +71,7 @@ impl<'b> Writer<'b> {
             Node::Bool(false) => (entry::FALSE, &[]),
             Node::Bool(true) => (entry::TRUE, &[]),
             Node::String(string) => (entry::STRING, string),
-            Node::Number(number) => (entry::NUMBER, number.image()),
+            Node::Number(number) => (entry::NUMBER, number.varlena()),
             Node::Array(inner) | Node::Object(inner) => (entry::CONTAINER, inner.bytes()),
         };
         if matches!(kind, entry::NUMBER | entry::CONTAINER) {

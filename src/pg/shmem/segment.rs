@@ -47,7 +47,7 @@ mod version {
             },
             |raised| {
                 if raised.is_cancel() {
-                    raised.throw_again()
+                    raised.rethrow()
                 }
                 Err("no shared memory was available for the counters")
             },

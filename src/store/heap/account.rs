@@ -43,7 +43,7 @@ impl HeapAccess<'_> {
     }
 
     fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Direct<Option<SeenAccount>> {
-        let found = open.fetch(&[Value::Bigint(account_id)], |slot| {
+        let found = open.lookup(&[Value::Bigint(account_id)], |slot| {
             // SAFETY: the slot holds a row of this table.
             unsafe { self.seen_in(open, slot, account_id) }
         });
@@ -117,7 +117,7 @@ impl HeapAccess<'_> {
 
     /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
     /// updated. Above READ COMMITTED, fails with 40001 if the row has changed since the snapshot.
-    pub fn move_balance(
+    pub fn update_balance(
         &self,
         account_id: i64,
         amount: i64,
@@ -159,7 +159,7 @@ impl HeapAccess<'_> {
             match update {
                 UpdateResult::Done => break Some(after),
                 UpdateResult::ConcurrentlyUpdated(_) | UpdateResult::Deleted
-                    if transaction::has_one_snapshot() =>
+                    if transaction::uses_xact_snapshot() =>
                 {
                     return Err(concurrent_update());
                 }
@@ -187,6 +187,6 @@ impl HeapAccess<'_> {
 
     /// Whether this call accesses `account` directly.
     pub fn has_account(&self) -> bool {
-        self.is_over_account && !self.given_up.get()
+        self.references_account && !self.must_use_sql.get()
     }
 }

@@ -25,7 +25,7 @@ impl<'a> HeapAccess<'a> {
             return Direct::Declined;
         };
         // SAFETY: the slot holds a row of this heap table, and the columns are this table's.
-        let found = open.fetch(identity.key().values(), |slot| unsafe {
+        let found = open.lookup(identity.key().values(), |slot| unsafe {
             self.attempt.set(Some((*slot).tts_tid));
             self.is_uncontended.set(!relation::has_xmax(slot));
             let mut row = relation::read(self.memory, slot, &open.columns.read_attempt);
@@ -43,13 +43,13 @@ impl<'a> HeapAccess<'a> {
         self.is_uncontended.take()
     }
 
-    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken. `is_free` is
+    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken. `was_absent` is
     /// whether the key had no index entry at the last lookup.
     pub fn reserve_attempt(
         &self,
         new: &NewRecord<'_, 'a>,
         attempt: &[Value<'a>],
-        is_free: bool,
+        was_absent: bool,
     ) -> Direct<Option<i64>> {
         let Some(open) = self.open_record(TABLE, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
@@ -58,7 +58,7 @@ impl<'a> HeapAccess<'a> {
         let mut row = open.columns.record_values(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
-        let inserted = unsafe { self.insert_key(&open, &row, new.deadline, is_free) };
+        let inserted = unsafe { self.insert_key(&open, &row, new.deadline, was_absent) };
         inserted.map(|inserted| inserted.won.then_some(created_at))
     }
 
@@ -94,7 +94,7 @@ impl<'a> HeapAccess<'a> {
         let updated = unsafe { row_version::fetch_version(&open, &tid, update) };
         match updated {
             Some(true) => Direct::Done(true),
-            _ if transaction::has_one_snapshot() => Direct::Declined,
+            _ if transaction::uses_xact_snapshot() => Direct::Declined,
             _ => Direct::Done(false),
         }
     }
@@ -103,7 +103,7 @@ impl<'a> HeapAccess<'a> {
     pub fn has_history(&self, identity: Identity<'a>) -> Result<Direct<bool>> {
         let open = self.open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock);
         Ok(open.map_or(Direct::Declined, |open| {
-            Direct::Done(open.fetch(identity.key().values(), |_| ()).row().is_some())
+            Direct::Done(open.lookup(identity.key().values(), |_| ()).row().is_some())
         }))
     }
 
@@ -124,14 +124,14 @@ impl<'a> HeapAccess<'a> {
     /// Reads the provider secret. Declines if it has yet to be created.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
         // The transaction's snapshot could still see a secret that has been replaced.
-        if transaction::has_one_snapshot() {
+        if transaction::uses_xact_snapshot() {
             return Ok(Direct::Declined);
         }
         let row = self
             .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)
             .and_then(|open| {
                 // SAFETY: the slot holds a row of this table.
-                open.fetch(&[], |slot| unsafe { open.read(self.memory, slot) })
+                open.lookup(&[], |slot| unsafe { open.read(self.memory, slot) })
                     .row()
             });
         Ok(match row.as_deref() {
@@ -142,7 +142,7 @@ impl<'a> HeapAccess<'a> {
 
     /// Opens the attempt history or provider secret table, if this call uses direct access and the table is eligible.
     fn open_auxiliary(&self, table: TableRef, lock: u32) -> Option<OpenTable<'_>> {
-        if self.given_up.get() {
+        if self.must_use_sql.get() {
             return None;
         }
         let TableState::AsInstalled(columns) = self.states.auxiliary(table) else {

@@ -9,7 +9,7 @@
 
 use crate::error::Result;
 use crate::identity::RecordTable;
-use crate::pg::catalog::{CatalogTable, Part};
+use crate::pg::catalog::{CatalogTable, TableObject};
 use crate::pg::{locks, roles, setting, syscache, transaction};
 use crate::record;
 use crate::settings;
@@ -30,8 +30,8 @@ use std::rc::Rc;
 pub fn obstacle(table: RecordTable) -> Option<&'static str> {
     // A batch inserts messages without a lookup, so it would miss a deleted record that an older snapshot still sees.
     let allows_xact_snapshot = table != RecordTable::Messages;
-    let is_level_supported =
-        transaction::is_read_committed() || allows_xact_snapshot && transaction::has_one_snapshot();
+    let is_level_supported = transaction::is_read_committed()
+        || allows_xact_snapshot && transaction::uses_xact_snapshot();
     if settings::table_access_is_spi() {
         Some("idempotency.table_access is spi")
     } else if !is_level_supported {
@@ -165,7 +165,7 @@ impl TableStates {
     pub fn load_nowait(&self, installation: &Installation, table: RecordTable) -> Result<bool> {
         let load = |cell: &OnceCell<TableState>, relation: TableRef| {
             cell.get().is_some()
-                || locks::while_locked_nowait(relation.oid, || cached(cell, relation)).is_some()
+                || locks::try_with_read_lock(relation.oid, || cached(cell, relation)).is_some()
         };
         let references_account = layout::lookup(table).account_key.is_some();
         Ok(
@@ -216,17 +216,25 @@ pub fn read(relation: TableRef) -> TableState {
 
 /// Describes every difference between a table and its installed definition. `own_key` is the name of the table's
 /// foreign key to `account`, if it has one.
-pub fn changes(relation: TableRef, own_key: Option<&str>, installed: &[Part]) -> Vec<String> {
+pub fn changes(
+    relation: TableRef,
+    own_key: Option<&str>,
+    installed: &[TableObject],
+) -> Vec<String> {
     let changes = inspect(relation, |table| {
         let mut changes = table.obstacles();
-        changes.extend(changed_parts(table, own_key, installed));
+        changes.extend(changed_objects(table, own_key, installed));
         changes
     });
     changes.unwrap_or_default()
 }
 
-fn changed_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]) -> Vec<String> {
-    layout::differences(&table.parts(own_key.unwrap_or_default()), installed)
+fn changed_objects(
+    table: &CatalogTable,
+    own_key: Option<&str>,
+    installed: &[TableObject],
+) -> Vec<String> {
+    layout::differences(&table.objects(own_key.unwrap_or_default()), installed)
 }
 
 /// Makes deparsed expressions independent of the session's settings.
@@ -238,7 +246,7 @@ const DEPARSE_SETTINGS: [(&CStr, &CStr); 2] = [
 fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
     // Lock the table against concurrent DDL only while its catalog entries are read. Keeping the lock could violate the
     // order in which a call must lock its tables.
-    locks::while_unchanged(relation.oid, || {
+    locks::with_read_lock(relation.oid, || {
         setting::with(&DEPARSE_SETTINGS, || {
             CatalogTable::open(relation.oid).map(|table| see(&table))
         })
@@ -248,14 +256,18 @@ fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Optio
 /// A result whose error describes the table's first difference from its installed definition.
 type Eligible<T> = core::result::Result<T, String>;
 
-fn require_parts(table: &CatalogTable, own_key: Option<&str>, installed: &[Part]) -> Eligible<()> {
-    let changes = changed_parts(table, own_key, installed);
+fn require_objects(
+    table: &CatalogTable,
+    own_key: Option<&str>,
+    installed: &[TableObject],
+) -> Eligible<()> {
+    let changes = changed_objects(table, own_key, installed);
     changes.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Returns the column numbers for direct access to a record table, or the reason why the table needs SQL.
 fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
-    require_parts(table, layout.account_key, &layout::parts_of_record(layout))?;
+    require_objects(table, layout.account_key, &layout::record_objects(layout))?;
     let lease_index = layout.lease_index.as_ref().map(|index| {
         let columns = index.columns.map(|name| table.number(name));
         let found = btree_index(oid, index.name).map(|oid| (oid, columns));
@@ -274,7 +286,7 @@ fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<Colum
 }
 
 fn of_account(table: &CatalogTable) -> Eligible<ColumnNumbers> {
-    require_parts(table, None, &layout::parts_of_account())?;
+    require_objects(table, None, &layout::account_objects())?;
     Ok(ColumnNumbers {
         key: numbers(table, &ACCOUNT_COLUMNS[..1]),
         read: typed(table, &ACCOUNT_COLUMNS[1..]),
@@ -283,17 +295,20 @@ fn of_account(table: &CatalogTable) -> Eligible<ColumnNumbers> {
 }
 
 fn of_history(table: &CatalogTable) -> Eligible<ColumnNumbers> {
-    require_parts(table, None, &layout::parts_of_auxiliary(&HISTORY))?;
+    require_objects(table, None, &layout::auxiliary_objects(&HISTORY))?;
     Ok(ColumnNumbers {
         key: numbers(table, HISTORY.key),
-        result: numbers(table, HISTORY.rest),
+        result: numbers(table, HISTORY.others),
         ..ColumnNumbers::default()
     })
 }
 
 /// Checks the provider secret table. Direct access never writes it, so only the `secret` column must be unchanged.
 fn of_secret(table: &CatalogTable) -> Eligible<ColumnNumbers> {
-    if !table.parts("").contains(&layout::part(&SECRET_COLUMN)) {
+    if !table
+        .objects("")
+        .contains(&layout::column_object(&SECRET_COLUMN))
+    {
         return Err(format!("column \"{}\" was changed", SECRET_COLUMN.name));
     }
     Ok(ColumnNumbers {

@@ -17,7 +17,7 @@ impl<'a> HeapAccess<'a> {
         subscriber: Text<'a>,
         message_ids: &[Text<'a>],
     ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
-        self.are_free.take();
+        self.absent_ids.take();
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
@@ -30,14 +30,14 @@ impl<'a> HeapAccess<'a> {
         };
         let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
-        let found = open.fetch_many(&keys, |slot| unsafe {
+        let found = open.lookup_many(&keys, |slot| unsafe {
             (open.read(self.memory, slot), durability::xmin(slot))
         });
-        let mut are_free = self.are_free.borrow_mut();
-        *are_free = allocator::with_capacity(message_ids.len());
+        let mut absent_ids = self.absent_ids.borrow_mut();
+        *absent_ids = allocator::with_capacity(message_ids.len());
         for (message_id, found) in message_ids.iter().zip(&found) {
             if matches!(found, IndexLookup::NoEntry) {
-                are_free.push(message_id.bytes());
+                absent_ids.push(message_id.bytes());
             }
         }
         // Keep the table open only if some message has no record, so that an insert follows. Otherwise the
@@ -52,9 +52,9 @@ impl<'a> HeapAccess<'a> {
     }
 
     /// Whether the last [`HeapAccess::find_many`] found no index entry for this message ID.
-    pub fn was_free(&self, message_id: Text<'a>) -> bool {
-        let are_free = self.are_free.borrow();
-        are_free.binary_search(&message_id.bytes()).is_ok()
+    pub fn was_absent(&self, message_id: Text<'a>) -> bool {
+        let absent_ids = self.absent_ids.borrow();
+        absent_ids.binary_search(&message_id.bytes()).is_ok()
     }
 
     /// Inserts the records of messages without looking them up, and stops at the first conflict. Never waits for a key.
@@ -89,7 +89,7 @@ impl<'a> HeapAccess<'a> {
                 if new.deadline.is_finite() {
                     write::insert_nowait(&open, &row)
                 } else {
-                    write::insert(&open, &row, self.was_free(message.message_id))
+                    write::insert(&open, &row, self.was_absent(message.message_id))
                 }
             };
             results.push(inserted.won);
@@ -116,8 +116,8 @@ fn row_of<'a>(
             message_id: message.message_id,
         },
         request: &message.request,
-        result: &RecordResult::PRESENT,
-        moved_account: None,
+        result: &RecordResult::COMPLETED,
+        updated_account: None,
         deadline: Deadline::NEVER,
     };
     open.columns.record_values(&record, late_commit::now())

@@ -2,7 +2,7 @@
 
 use crate::identity::KeyValues;
 use crate::pg::memory::{allocator, Memory};
-use crate::pg::probe::Keys;
+use crate::pg::probe::ScanKeys;
 use crate::pg::{compat, unguarded};
 use crate::store::heap::eligibility::ColumnNumbers;
 use crate::value::{ColumnType, Row, Value};
@@ -164,7 +164,7 @@ pub struct OpenTable<'s> {
 pub enum IndexLookup<T> {
     Row(T),
     /// The index has an entry, but no row version is visible.
-    NotSeen,
+    NotVisible,
     /// The index has no entry for the key.
     NoEntry,
 }
@@ -173,7 +173,7 @@ impl<T> IndexLookup<T> {
     pub fn row(self) -> Option<T> {
         match self {
             IndexLookup::Row(row) => Some(row),
-            IndexLookup::NotSeen | IndexLookup::NoEntry => None,
+            IndexLookup::NotVisible | IndexLookup::NoEntry => None,
         }
     }
 }
@@ -189,7 +189,7 @@ impl OpenTable<'_> {
 
     /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
     /// get. Passes the first visible row to `read`.
-    pub fn fetch<T>(
+    pub fn lookup<T>(
         &self,
         key: &[Value<'_>],
         read: impl FnOnce(*mut pg_sys::TupleTableSlot) -> T,
@@ -204,14 +204,14 @@ impl OpenTable<'_> {
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let scan = Keys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
+                let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
                 unguarded::index_endscan(scan);
                 (slot, found)
             });
             let result = match found {
                 IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
-                IndexLookup::NotSeen => IndexLookup::NotSeen,
+                IndexLookup::NotVisible => IndexLookup::NotVisible,
                 IndexLookup::NoEntry => IndexLookup::NoEntry,
             };
             pg_sys::ffi::pg_guard_ffi_boundary(|| {
@@ -222,8 +222,8 @@ impl OpenTable<'_> {
         }
     }
 
-    /// Like [`Self::fetch`] for several keys, with one snapshot and one scan.
-    pub fn fetch_many<T>(
+    /// Like [`Self::lookup`] for several keys, with one snapshot and one scan.
+    pub fn lookup_many<T>(
         &self,
         keys: &[KeyValues<'_>],
         read: impl Fn(*mut pg_sys::TupleTableSlot) -> T,
@@ -239,7 +239,7 @@ impl OpenTable<'_> {
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let mut keys = Keys::new(first.values());
+                let mut keys = ScanKeys::new(first.values());
                 let scan = keys.begin(table, index, unguarded::GetActiveSnapshot());
                 (slot, scan, keys)
             });
@@ -252,7 +252,7 @@ impl OpenTable<'_> {
                 });
                 match found {
                     IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
-                    IndexLookup::NotSeen => IndexLookup::NotSeen,
+                    IndexLookup::NotVisible => IndexLookup::NotVisible,
                     IndexLookup::NoEntry => IndexLookup::NoEntry,
                 }
             };
@@ -329,7 +329,7 @@ pub unsafe fn read<'a>(
             if *(*slot).tts_isnull.add(index) {
                 Value::Null
             } else {
-                memory.copied(kind, *(*slot).tts_values.add(index))
+                memory.copy_datum(kind, *(*slot).tts_values.add(index))
             }
         };
         // Reserve one extra element, because a caller may append the row's `xmin`.
@@ -371,7 +371,7 @@ unsafe fn first_visible(
         {
             IndexLookup::Row(())
         } else {
-            IndexLookup::NotSeen
+            IndexLookup::NotVisible
         }
     }
 }

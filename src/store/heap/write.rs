@@ -26,7 +26,7 @@ pub struct Inserted {
     pub waited: bool,
 }
 
-/// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `is_free` if the
+/// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `was_absent` if the
 /// key had no index entry at the last lookup, to skip the conflict check before the first try.
 ///
 /// # Safety
@@ -34,13 +34,13 @@ pub struct Inserted {
 pub unsafe fn insert(
     open: &OpenTable<'_>,
     columns: ColumnValues<'_, '_>,
-    is_free: bool,
+    was_absent: bool,
 ) -> Inserted {
     let mut waited = false;
-    let mut is_free = is_free;
+    let mut was_absent = was_absent;
     loop {
         pg_sys::check_for_interrupts!();
-        if !is_free {
+        if !was_absent {
             waited = true;
             // SAFETY: the caller guarantees the lock, and that the columns fit.
             if !unsafe { contention::is_key_free(open, columns) } {
@@ -51,7 +51,7 @@ pub unsafe fn insert(
         if unsafe { speculate(open, columns) } {
             return Inserted { won: true, waited };
         }
-        is_free = false;
+        was_absent = false;
     }
 }
 
@@ -271,7 +271,7 @@ pub unsafe fn update(
             let command = unguarded::GetCurrentCommandId(true);
             let updated = compat::update(table, tid, slot, command);
             if updated.result == pg_sys::TM_Result::TM_Ok {
-                if updated.enter {
+                if updated.update_indexes {
                     unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
                     insert_entry(
                         table,

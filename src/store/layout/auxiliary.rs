@@ -1,6 +1,6 @@
 //! The layouts of tables that hold no idempotency records.
 
-use crate::pg::catalog::Part;
+use crate::pg::catalog::TableObject;
 use crate::value::{column, Column, ColumnType};
 
 /// The installed definition of a table that holds no idempotency records, such as the attempt history.
@@ -10,7 +10,7 @@ pub struct AuxiliaryTable {
     pub primary_key: &'static str,
     /// The primary key's columns, in index order.
     pub key: &'static [Column],
-    pub rest: &'static [Column],
+    pub others: &'static [Column],
     /// The name and the function of each trigger.
     pub triggers: &'static [(&'static str, &'static str)],
 }
@@ -20,12 +20,13 @@ pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     name: "accepted_position",
     primary_key: "accepted_position_pkey",
     key: &[
-        column("subscriber", ColumnType::Text).that("not null"),
-        column("stream", ColumnType::Text).that("not null"),
+        column("subscriber", ColumnType::Text).with_constraints("not null"),
+        column("stream", ColumnType::Text).with_constraints("not null"),
     ],
-    rest: &[
-        column("position", ColumnType::Bigint).that("not null"),
-        column("accepted_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
+    others: &[
+        column("position", ColumnType::Bigint).with_constraints("not null"),
+        column("accepted_at", ColumnType::Timestamp)
+            .with_constraints("not null = clock_timestamp()"),
     ],
     triggers: &[],
 };
@@ -35,19 +36,20 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     name: "idempotency_attempt_history",
     primary_key: "idempotency_attempt_history_pkey",
     key: &[
-        column("scope", ColumnType::Text).that("not null"),
-        column("operation", ColumnType::Text).that("not null"),
-        column("request_key", ColumnType::Text).that("not null"),
-        column("entry_id", ColumnType::Uuid).that("not null = gen_random_uuid()"),
+        column("scope", ColumnType::Text).with_constraints("not null"),
+        column("operation", ColumnType::Text).with_constraints("not null"),
+        column("request_key", ColumnType::Text).with_constraints("not null"),
+        column("entry_id", ColumnType::Uuid).with_constraints("not null = gen_random_uuid()"),
     ],
-    rest: &[
-        column("event", ColumnType::Text).that("not null"),
-        column("attempt", ColumnType::Int).that("not null"),
+    others: &[
+        column("event", ColumnType::Text).with_constraints("not null"),
+        column("attempt", ColumnType::Int).with_constraints("not null"),
         column("token", ColumnType::Uuid),
         column("note", ColumnType::Text),
-        column("happened_at", ColumnType::Timestamp).that("not null = clock_timestamp()"),
-        column("role", ColumnType::Text).that("not null"),
-        column("login_role", ColumnType::Text).that("not null"),
+        column("happened_at", ColumnType::Timestamp)
+            .with_constraints("not null = clock_timestamp()"),
+        column("role", ColumnType::Text).with_constraints("not null"),
+        column("login_role", ColumnType::Text).with_constraints("not null"),
         column("application_name", ColumnType::Text),
     ],
     triggers: &[(
@@ -58,14 +60,14 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
 
 /// The history columns that make up a `HistoryEntry`.
 pub fn entry() -> impl Iterator<Item = &'static Column> {
-    HISTORY.rest[..5].iter().chain(HISTORY.key.last())
+    HISTORY.others[..5].iter().chain(HISTORY.key.last())
 }
 
 /// The installed columns, index and triggers of a table.
-pub fn parts_of_auxiliary(table: &AuxiliaryTable) -> Vec<Part> {
-    let columns = table.key.iter().chain(table.rest);
-    let mut parts = super::keyed(columns, table.primary_key, table.key);
+pub fn auxiliary_objects(table: &AuxiliaryTable) -> Vec<TableObject> {
+    let columns = table.key.iter().chain(table.others);
+    let mut objects = super::keyed(columns, table.primary_key, table.key);
     let triggers = table.triggers.iter();
-    parts.extend(triggers.map(|(name, function)| Part::new("trigger", *name, *function)));
-    parts
+    objects.extend(triggers.map(|(name, function)| TableObject::new("trigger", *name, *function)));
+    objects
 }

@@ -17,7 +17,7 @@ use crate::store::installation::TableRef;
 use crate::store::shards::placement::{
     check_once, distribution_column, is_local, key_columns, ShardKey,
 };
-use crate::store::statements::{quoted, Action, OnAttempts, OnPurge, Statement};
+use crate::store::statements::{quoted, Action, AttemptAction, PurgeAction, Statement};
 use crate::store::{plans, Store};
 use crate::value::{ColumnType, Value};
 
@@ -42,15 +42,15 @@ impl<'a> Store<'a> {
                 | Action::Position
                 | Action::Balance
                 | Action::Attempt(
-                    OnAttempts::Find | OnAttempts::History | OnAttempts::ListStaleOnShards
+                    AttemptAction::Find | AttemptAction::History | AttemptAction::ListStaleOnShards
                 )
         );
         let shard = match action {
-            Action::Purge(OnPurge::PurgeShards | OnPurge::PurgeUnfinished) => {
+            Action::Purge(PurgeAction::PurgeShards | PurgeAction::PurgeUnfinished) => {
                 self.lock_for_purge(arguments).map(|()| None)?
             }
             Action::ForgetRequests => self.lock_for_erasure(arguments).map(|()| None)?,
-            Action::Attempt(OnAttempts::ListStaleOnShards) => {
+            Action::Attempt(AttemptAction::ListStaleOnShards) => {
                 self.lock_shard(table, &[], is_read)?
             }
             _ => self.lock_shard(table, arguments, is_read)?,
@@ -259,7 +259,7 @@ impl<'a> Store<'a> {
         let run = StatementRun {
             arguments: &values,
             result_types,
-            table: self.installation.named(table),
+            table: self.installation.named_table(table),
         };
         let plan =
             |connection: &_| plans::lookup_generated(connection, &self.installation, &statement);

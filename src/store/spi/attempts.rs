@@ -11,7 +11,7 @@ use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans;
 use crate::store::spi::xmin_reader;
-use crate::store::statements::{Action, OnAttempts};
+use crate::store::statements::{Action, AttemptAction};
 use crate::store::{access_path, late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
 use std::collections::HashSet;
@@ -19,7 +19,7 @@ use std::collections::HashSet;
 /// A method that runs a statement: `Store::on_attempts`, which uses the snapshot of the transaction's isolation level,
 /// or `Store::latest`, which uses the latest snapshot.
 type StatementRunner<'a> =
-    fn(&Store<'a>, TableRef, OnAttempts, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
+    fn(&Store<'a>, TableRef, AttemptAction, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
 impl<'a> Store<'a> {
     fn layout() -> &'static Layout {
@@ -30,7 +30,7 @@ impl<'a> Store<'a> {
     fn on_attempts(
         &self,
         relation: TableRef,
-        action: OnAttempts,
+        action: AttemptAction,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
@@ -41,7 +41,7 @@ impl<'a> Store<'a> {
     fn latest(
         &self,
         relation: TableRef,
-        action: OnAttempts,
+        action: AttemptAction,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
@@ -52,7 +52,7 @@ impl<'a> Store<'a> {
         let run = StatementRun {
             arguments,
             result_types,
-            table: installation.named(relation),
+            table: installation.named_table(relation),
         };
         Ok(roles::as_owner(relation.owner, || {
             spi::read_latest(self.memory(), plan, &run)
@@ -68,7 +68,7 @@ impl<'a> Store<'a> {
         let kinds = Self::attempt_types();
         let key = identity.key();
         let rows = locks::without_index_locks(relation.oid, || {
-            by(self, relation, OnAttempts::Find, key.values(), &kinds)
+            by(self, relation, AttemptAction::Find, key.values(), &kinds)
         })?;
         rows.first().map(|row| self.read_attempt(row)).transpose()
     }
@@ -93,7 +93,7 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
         found: Option<&AttemptRecord<'a>>,
     ) -> Result<()> {
-        if transaction::has_one_snapshot()
+        if transaction::uses_xact_snapshot()
             && self.look_up(identity, Self::latest)?.as_ref() != found
         {
             return Err(Error::Serialization);
@@ -116,7 +116,7 @@ impl<'a> Store<'a> {
         ]
         .concat();
         let time = [ColumnType::Timestamp];
-        let insert = || self.on_attempts(relation, OnAttempts::Reserve, &arguments, &time);
+        let insert = || self.on_attempts(relation, AttemptAction::Reserve, &arguments, &time);
         Ok(returned_time(&self.insert_until(
             new.identity.operation(),
             layout.name,
@@ -148,7 +148,7 @@ impl<'a> Store<'a> {
         ]
         .concat();
         let time = [ColumnType::Timestamp];
-        let changed = self.on_attempts(relation, OnAttempts::Change, &arguments, &time)?;
+        let changed = self.on_attempts(relation, AttemptAction::Change, &arguments, &time)?;
         Ok(!changed.is_empty())
     }
 
@@ -180,7 +180,7 @@ impl<'a> Store<'a> {
                     let arguments =
                         [identity.key().values(), &[Value::Timestamp(stale.now)]].concat();
                     if let Some(row) = self
-                        .on_attempts(relation, OnAttempts::LockStale, &arguments, &kinds)?
+                        .on_attempts(relation, AttemptAction::LockStale, &arguments, &kinds)?
                         .pop()
                     {
                         allocator::push(&mut locked, (identity, self.read_attempt(&row)?));
@@ -212,9 +212,9 @@ impl<'a> Store<'a> {
             Value::Bigint(limit),
         ];
         let action = if self.installation().is_distributed(relation) {
-            OnAttempts::ListStaleOnShards
+            AttemptAction::ListStaleOnShards
         } else {
-            OnAttempts::ListStale
+            AttemptAction::ListStale
         };
         let rows = self.on_attempts(relation, action, &arguments, &[ColumnType::Text; 3])?;
         let identity = |row: &Row<'a>| match row[..] {
@@ -238,7 +238,7 @@ impl<'a> Store<'a> {
         let kinds: Vec<ColumnType> = layout::entry().map(|column| column.kind).collect();
         let key = identity.key();
         let rows = locks::without_index_locks(history.oid, || {
-            self.on_attempts(history, OnAttempts::History, key.values(), &kinds)
+            self.on_attempts(history, AttemptAction::History, key.values(), &kinds)
         })?;
         Ok(allocator::collect(
             rows.iter().filter_map(|row| HistoryEntry::read(row)),
@@ -253,7 +253,7 @@ impl<'a> Store<'a> {
         access_path::set_last(false);
         let history = self.installation().history()?;
         let arguments = [identity.key().values(), values].concat();
-        self.on_attempts(history, OnAttempts::AddHistory, &arguments, &[])?;
+        self.on_attempts(history, AttemptAction::AddHistory, &arguments, &[])?;
         Ok(())
     }
 
@@ -261,13 +261,13 @@ impl<'a> Store<'a> {
         let secret = self.installation().secret()?;
         for _ in 0..2 {
             let rows = locks::without_index_locks(secret.oid, || {
-                self.latest(secret, OnAttempts::Secret, &[], &[ColumnType::Uuid])
+                self.latest(secret, AttemptAction::Secret, &[], &[ColumnType::Uuid])
             })?;
             if let Some([Value::Uuid(found)]) = rows.first().map(Vec::as_slice) {
                 return Ok(**found);
             }
             // The first caller inserts the secret, and concurrent callers wait for its transaction.
-            let make = || self.on_attempts(secret, OnAttempts::MakeSecret, &[], &[]);
+            let make = || self.on_attempts(secret, AttemptAction::CreateSecret, &[], &[]);
             Self::run_until(deadline, make, || Error::InProgress)?;
         }
         Err(Error::Serialization)

@@ -78,14 +78,14 @@ impl<'a> Store<'a> {
     }
 
     /// Deletes records that this transaction inserted. Fails if any of them is not deleted.
-    pub fn withdraw_many(&self, subscriber: Text<'a>, message_ids: &[Text<'a>]) -> Result<()> {
+    pub fn delete_many(&self, subscriber: Text<'a>, message_ids: &[Text<'a>]) -> Result<()> {
         let layout = layout::lookup(RecordTable::Messages);
         let arguments = [
             Value::Text(subscriber),
             Value::Texts(arrays::texts(self.memory, message_ids)),
         ];
         let gone = self.write_records(
-            Action::WithdrawMessages,
+            Action::DeleteMessages,
             layout,
             &arguments,
             &[ColumnType::Text],

@@ -5,7 +5,7 @@ use crate::identity::Operation;
 use crate::pg::{locks, probe, transaction};
 use crate::store::layout::POSITIONS;
 use crate::store::statements::Action;
-use crate::store::{access_path, Deadline, Store, Stream, WaitResult};
+use crate::store::{access_path, Deadline, Store, Stream, Wait};
 use crate::value::{ColumnType, Value};
 use core::ops::RangeInclusive;
 
@@ -33,11 +33,11 @@ impl<'a> Store<'a> {
     }
 
     /// If another transaction is advancing the stream's position, waits for it. Counts a timeout in the metrics.
-    pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<WaitResult> {
+    pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<Wait> {
         let relation = self.installation.positions()?;
         let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
         let result = self.wait_for(holder, Operation::Message, deadline);
-        if result == WaitResult::TimedOut {
+        if result == Wait::TimedOut {
             Self::count_timeout(Operation::Message);
         }
         Ok(result)

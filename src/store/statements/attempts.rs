@@ -4,7 +4,7 @@ use super::Constant;
 use crate::value::ColumnType::{Bigint, Int, Json, Text, Texts, Timestamp, Uuid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum OnAttempts {
+pub enum AttemptAction {
     Find,
     Reserve,
     /// Updates an attempt's record, unless the record has changed since this call read it.
@@ -18,12 +18,12 @@ pub enum OnAttempts {
     History,
     AddHistory,
     Secret,
-    MakeSecret,
+    CreateSecret,
 }
 
-pub fn statement(action: OnAttempts) -> Constant {
+pub fn statement(action: AttemptAction) -> Constant {
     match action {
-        OnAttempts::Find => (
+        AttemptAction::Find => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
                     completed_at, attempt, lease_until, created_at,
                     token, recovery_point, recovery_data, provider_key, {xmin}
@@ -32,7 +32,7 @@ pub fn statement(action: OnAttempts) -> Constant {
                 AND request_key OPERATOR(pg_catalog.=) $3",
             &[Text, Text, Text],
         ),
-        OnAttempts::Reserve => (
+        AttemptAction::Reserve => (
             "INSERT INTO {schema}.idempotency_record
                     (scope, operation, request_key, request, comparison, state, response, http_status,
                      sqlstate, message, detail, hint, completed_at,
@@ -47,7 +47,7 @@ pub fn statement(action: OnAttempts) -> Constant {
         // The WHERE clause detects a change since the record was read. It compares `xmin`, because reconciling a
         // released attempt adds to its history but leaves all column values of the record unchanged. It also compares
         // the columns, in case the table owner lacks the privilege to read `xmin`.
-        OnAttempts::Change => (
+        AttemptAction::Change => (
             "UPDATE {schema}.idempotency_record
                 SET state = $12, response = $13, http_status = $14, sqlstate = $15, message = $16, detail = $17,
                     hint = $18, completed_at = $19, attempt = $20, lease_until = $21, token = $22,
@@ -66,7 +66,7 @@ pub fn statement(action: OnAttempts) -> Constant {
                 Int, Text, Text, Text, Text, Timestamp, Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        OnAttempts::ListStale | OnAttempts::ListStaleOnShards => (
+        AttemptAction::ListStale | AttemptAction::ListStaleOnShards => (
             "SELECT scope, operation, request_key
                FROM {schema}.idempotency_record
               WHERE state OPERATOR(pg_catalog.=) 'pending' AND lease_until OPERATOR(pg_catalog.<=) $1
@@ -78,7 +78,7 @@ pub fn statement(action: OnAttempts) -> Constant {
         ),
         // Wrapping the lease condition in IS TRUE makes it unusable for an index scan, so that the planner chooses the
         // primary key instead of the index of unfinished attempts.
-        OnAttempts::LockStale => (
+        AttemptAction::LockStale => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
                     completed_at, attempt, lease_until, created_at,
                     token, recovery_point, recovery_data, provider_key, {xmin}
@@ -89,13 +89,13 @@ pub fn statement(action: OnAttempts) -> Constant {
                 FOR UPDATE SKIP LOCKED",
             &[Text, Text, Text, Timestamp],
         ),
-        OnAttempts::History => (
+        AttemptAction::History => (
             "SELECT event, attempt, token, note, happened_at, entry_id FROM {schema}.idempotency_attempt_history
               WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
                 AND request_key OPERATOR(pg_catalog.=) $3 ORDER BY happened_at",
             &[Text, Text, Text],
         ),
-        OnAttempts::AddHistory => (
+        AttemptAction::AddHistory => (
             "INSERT INTO {schema}.idempotency_attempt_history
                     (scope, operation, request_key, event, attempt, token, note, happened_at,
                      role, login_role, application_name)
@@ -104,8 +104,8 @@ pub fn statement(action: OnAttempts) -> Constant {
                 Text, Text, Text, Text, Int, Uuid, Text, Timestamp, Text, Text, Text,
             ],
         ),
-        OnAttempts::Secret => ("SELECT secret FROM {schema}.idempotency_provider_secret", &[]),
-        OnAttempts::MakeSecret => (
+        AttemptAction::Secret => ("SELECT secret FROM {schema}.idempotency_provider_secret", &[]),
+        AttemptAction::CreateSecret => (
             "INSERT INTO {schema}.idempotency_provider_secret DEFAULT VALUES ON CONFLICT DO NOTHING",
             &[],
         ),

@@ -3,7 +3,7 @@
 //! A purge applies the rule of `idempotency_visible_at()`, but searches the table once per batch, because a GiST search
 //! costs more than purging a record. The range expressions must match those of the indexes, or these are not used.
 //!
-//! A purge fixes the search path. [`note`] can run with the caller's, so it qualifies every name.
+//! A purge fixes the search path. [`insert`] can run with the caller's, so it qualifies every name.
 
 use crate::pg::extension;
 use crate::store::layout::LATE;
@@ -120,7 +120,7 @@ const VISIBLE_AT: &str =
 /// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
 /// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the earliest
 /// timestamp of a record, because the clock may have stepped back.
-pub fn note(schema: &str, periods: bool) -> Statement {
+pub fn insert(schema: &str, periods: bool) -> Statement {
     let schema = quoted(schema);
     let (start_column, start) = if periods {
         (", started_at", ", LEAST(pg_catalog.now(), $3)")

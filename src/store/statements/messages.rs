@@ -19,7 +19,7 @@ pub const RESERVE_MANY: Constant = (
     &[Text, Texts, Jsons, Jsons],
 );
 
-pub const WITHDRAW_MANY: Constant = (
+pub const DELETE_MANY: Constant = (
     "DELETE FROM {schema}.accepted_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)
      RETURNING message_id",
