@@ -1,7 +1,8 @@
 //! Computes the balance that results from a debit or credit.
 //!
-//! The CHECK constraint in `sql/src/account.sql` and the statements in `store/statements/accounts.rs` implement the same
-//! rule. Keep all three consistent: `store::heap` writes rows without SQL, and so does not evaluate the constraint.
+//! The CHECK constraint in `sql/src/account.sql` and the statements in `store/statements/accounts.rs` implement the
+//! same rule. Keep all three consistent: `store::heap` writes rows without SQL, and so does not evaluate the
+//! constraint.
 
 use crate::error::{Error, Result};
 

@@ -117,12 +117,25 @@ pub struct KeyValues<'a> {
 }
 
 impl<'a> KeyValues<'a> {
+    fn new<const N: usize>(key: [Value<'a>; N]) -> Self {
+        let mut values = [Value::Null; MAX_KEY_COLUMNS];
+        values[..N].copy_from_slice(&key);
+        KeyValues { values, count: N }
+    }
+
     pub fn values(&self) -> &[Value<'a>] {
         &self.values[..self.count]
     }
 }
 
 impl<'a> Identity<'a> {
+    pub fn message(subscriber: Text<'a>, message_id: Text<'a>) -> Self {
+        Identity::Message {
+            subscriber,
+            message_id,
+        }
+    }
+
     pub fn table(self) -> RecordTable {
         match self {
             Identity::Debit { .. } => RecordTable::Debits,
@@ -143,53 +156,32 @@ impl<'a> Identity<'a> {
 
     /// Returns the values of the record's primary key columns.
     pub fn key(self) -> KeyValues<'a> {
-        let operation = |operation: Operation<'a>| Value::Text(operation.name());
         match self {
             Identity::Debit {
                 account_id,
                 request_key,
-            } => KeyValues {
-                values: [
-                    Value::Bigint(account_id),
-                    operation(Operation::Debit),
-                    Value::Text(request_key),
-                ],
-                count: 3,
-            },
+            } => KeyValues::new([
+                Value::Bigint(account_id),
+                Value::Text(Operation::Debit.name()),
+                Value::Text(request_key),
+            ]),
             Identity::Credit {
                 subscriber,
                 message_id,
-            } => KeyValues {
-                values: [
-                    Value::Text(subscriber),
-                    Value::Uuid(message_id),
-                    Value::Null,
-                ],
-                count: 2,
-            },
+            } => KeyValues::new([Value::Text(subscriber), Value::Uuid(message_id)]),
             Identity::Message {
                 subscriber,
                 message_id,
-            } => KeyValues {
-                values: [
-                    Value::Text(subscriber),
-                    Value::Text(message_id),
-                    Value::Null,
-                ],
-                count: 2,
-            },
+            } => KeyValues::new([Value::Text(subscriber), Value::Text(message_id)]),
             Identity::Request {
                 scope,
                 operation,
                 request_key,
-            } => KeyValues {
-                values: [
-                    Value::Text(scope),
-                    Value::Text(operation),
-                    Value::Text(request_key),
-                ],
-                count: 3,
-            },
+            } => KeyValues::new([
+                Value::Text(scope),
+                Value::Text(operation),
+                Value::Text(request_key),
+            ]),
         }
     }
 

@@ -32,8 +32,8 @@ sql_functions! {
 /// 4. Store the response. Step 1 has stored a predicted response, which usually saves this write.
 ///
 /// Fails with 22023 for an invalid argument, or a key that was used with another amount, was abandoned or has only a
-/// tombstone. Fails with 23503 for a missing account, P0001 for an insufficient balance, 42501 without a grant, 55P03 if
-/// the wait times out, and 40001 if the transaction must be retried. A failed debit leaves its key free.
+/// tombstone. Fails with 23503 for a missing account, P0001 for an insufficient balance, 42501 without a grant, 55P03
+/// if the wait times out, and 40001 if the transaction must be retried. A failed debit leaves its key free.
 fn debit_once<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,

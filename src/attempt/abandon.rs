@@ -5,9 +5,9 @@ use crate::attempt::state_machine::AttemptState;
 use crate::error::{Error, Result};
 use crate::once::arguments::CheckedRequest;
 use crate::once::result::performed;
-use crate::once::{count, MAX_TRIES};
+use crate::once::MAX_TRIES;
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
-use crate::store::Deadline;
+use crate::store::{Deadline, Store};
 
 /// Marks the key as abandoned if it is certain that no worker called the provider. Otherwise returns the attempt's
 /// final outcome, or the state `unknown` if the attempt has not finished. Fails with 55P03 if the lease has not expired
@@ -18,7 +18,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         let (found, is_current) = attempts.find_current(checked)?;
         let now = checked.store.now();
         let Some(found) = found.filter(|_| is_current) else {
-            return Err(count::timeout(checked.operation));
+            return Err(Store::fail_with_timeout(checked.operation));
         };
         let outcome = Outcome::at(&found.record, now);
         match outcome.state {

@@ -120,11 +120,8 @@ fn begin_or_find<'a>(
                     attempts.wait_until_durable(&found)?;
                 }
                 count::verdict(call.identity, &found.record, &verdict, now);
-                return Ok(AttemptReport::for_observer(
-                    verdict.into_result()?,
-                    &found,
-                    now,
-                ));
+                let outcome = verdict.into_result()?;
+                return Ok(AttemptReport::for_observer(outcome, &found, now));
             }
         }
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
 use crate::once::replay::{self, Durability};
-use crate::once::{count, result, unfinished, MAX_TRIES};
+use crate::once::{result, unfinished, MAX_TRIES};
 use crate::pg::memory::Memory;
 use crate::pg::{transaction, waiting};
 use crate::record::{
@@ -116,7 +116,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 && self.store.is_being_changed(self.identity)?
             {
                 if self.wait()? == Wait::TimedOut {
-                    return Err(count::timeout(self.identity.operation()));
+                    return Err(Store::fail_with_timeout(self.identity.operation()));
                 }
                 found = self.store.find_attempt(self.identity)?;
             }

@@ -27,8 +27,8 @@ impl<'a> History<'a> {
         numbers.filter(|&reconciled| reconciled <= number).max()
     }
 
-    /// Whether `id` is that of an entry of attempt `number`. If that attempt has the verdict `retry`, only the verdict's
-    /// entry counts, because an operator who names another one may not have seen it.
+    /// Whether `id` is that of an entry of attempt `number`. If that attempt has the verdict `retry`, only the
+    /// verdict's entry counts, because an operator who names another one may not have seen it.
     pub fn is_current_entry(&self, id: [u8; 16], number: i32) -> bool {
         let has_verdict = self.last_reconciled(number) == Some(number);
         self.0.iter().any(|entry| {

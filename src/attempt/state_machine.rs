@@ -223,9 +223,9 @@ impl AttemptState {
         }
     }
 
-    /// Applies an operator's verdict. `expected` identifies the attempt that the operator examined, by its fencing token
-    /// or the ID of a history entry. If it is given and does not match, this fails with `StaleToken`. `history` is
-    /// needed unless the attempt has a token, and `expected` is that token or `None`.
+    /// Applies an operator's verdict. `expected` identifies the attempt that the operator examined, by its fencing
+    /// token or the ID of a history entry. If it is given and does not match, this fails with `StaleToken`. `history`
+    /// is needed unless the attempt has a token, and `expected` is that token or `None`.
     pub fn reconcile(
         self,
         verdict: ReconcileVerdict,

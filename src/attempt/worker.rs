@@ -201,13 +201,12 @@ struct Worker<'o, 'a> {
 
 impl<'o, 'a> Worker<'o, 'a> {
     fn new(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
+        let token = *identity::require("token", token)?;
+        let deadline = arguments::deadline_for(&checked.contract, None)?;
         Ok(Worker {
             checked,
-            token: *identity::require("token", token)?,
-            attempts: AttemptStore::new(
-                checked,
-                arguments::deadline_for(&checked.contract, None)?,
-            )?,
+            token,
+            attempts: AttemptStore::new(checked, deadline)?,
         })
     }
 

@@ -139,6 +139,7 @@ mod tests {
     use crate::json::storage::StorageMode;
     use crate::json::structures::with_member;
     use crate::json::tests::parse;
+    use crate::json::StorageMode::{Digest, Redacted, Whole};
     use crate::pg::jsonb::OwnedJson;
 
     fn comparison(ignored: &[&str], defaults: Option<&str>) -> Comparison {
@@ -153,7 +154,7 @@ mod tests {
     fn matches(comparison: &Comparison, keep: StorageMode, first: &str, incoming: &str) -> bool {
         let request = parse(first);
         let identity: [&[u8]; 1] = [b"k"];
-        let stored = (keep == StorageMode::Whole).then_some(request);
+        let stored = (keep == Whole).then_some(request);
         let record = comparison
             .to_column(keep, request, &identity)
             .map_or_else(RecordedComparison::default, |column| {
@@ -165,11 +166,7 @@ mod tests {
     #[test]
     fn every_storage_mode_except_nothing_detects_a_mismatch() {
         let plain = comparison(&[], None);
-        for keep in [
-            StorageMode::Whole,
-            StorageMode::Redacted,
-            StorageMode::Digest,
-        ] {
+        for keep in [Whole, Redacted, Digest] {
             let request = r#"{"secret":"x","n":1}"#;
             assert!(
                 matches(&plain, keep, request, r#"{"n":1,"secret":"x"}"#),
@@ -190,9 +187,7 @@ mod tests {
 
     #[test]
     fn storage_mode_nothing_is_recorded() {
-        for (keep, matches_any_request) in
-            [(StorageMode::Digest, false), (StorageMode::Nothing, true)]
-        {
+        for (keep, matches_any_request) in [(Digest, false), (StorageMode::Nothing, true)] {
             let column = Comparison::default().to_column(keep, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read);
             let actual = recorded.map(|recorded| recorded.matches_any_request());
@@ -203,7 +198,7 @@ mod tests {
     #[test]
     fn ignored_paths_and_defaults_do_not_count() {
         let lenient = comparison(&["/trace"], Some(r#"{"currency":"EUR","o":{"x":1}}"#));
-        for keep in [StorageMode::Whole, StorageMode::Digest] {
+        for keep in [Whole, Digest] {
             let request = r#"{"n":1,"trace":"a","o":{}}"#;
             assert!(matches(
                 &lenient,
@@ -229,11 +224,7 @@ mod tests {
     #[test]
     fn a_wildcard_applies_to_every_array_element() {
         let lenient = comparison(&["/l/*/t"], Some(r#"{"l":{"*":{"q":1}}}"#));
-        for keep in [
-            StorageMode::Whole,
-            StorageMode::Redacted,
-            StorageMode::Digest,
-        ] {
+        for keep in [Whole, Redacted, Digest] {
             let request = r#"{"l":[{"t":1,"n":1},{"t":2,"q":1}]}"#;
             for equal in [
                 r#"{"l":[{"n":1},{}]}"#,
@@ -258,7 +249,7 @@ mod tests {
     #[test]
     fn a_record_is_compared_by_its_stored_rules_version() {
         let version = |comparison: &Comparison| {
-            let column = comparison.to_column(StorageMode::Whole, parse("{}"), &[])?;
+            let column = comparison.to_column(Whole, parse("{}"), &[])?;
             let column: ComparisonColumn = deserialize(column.node()).expect("a column");
             Some(column.version)
         };
@@ -285,7 +276,7 @@ mod tests {
     #[test]
     fn a_digest_still_matches_after_its_scope_is_renamed() {
         let comparison = Comparison::default();
-        let record = comparison.to_column(StorageMode::Digest, parse("1"), &[b"old", b"k"]);
+        let record = comparison.to_column(Digest, parse("1"), &[b"old", b"k"]);
         let mut record = record.expect("a digest");
         let matches = |record: &OwnedJson| {
             let record = read(record.clone()).expect("a known version");
@@ -301,15 +292,11 @@ mod tests {
         let request = r#"{"secret":"x","n":1,"trace":"a"}"#;
         let retry = parse(r#"{"secret":"x","trace":"b"}"#);
         let today = comparison(&["/trace"], Some(r#"{"n":1}"#));
-        for (keep, is_same) in [
-            (StorageMode::Whole, true),
-            (StorageMode::Redacted, false),
-            (StorageMode::Digest, false),
-        ] {
+        for (keep, is_same) in [(Whole, true), (Redacted, false), (Digest, false)] {
             let original = comparison(&["/other"], None);
             let record = original.to_column(keep, parse(request), &[]);
             let record = read(record.expect("a rule")).expect("a version");
-            let stored = (keep != StorageMode::Digest).then(|| parse(request));
+            let stored = (keep != Digest).then(|| parse(request));
             let recorded = RecordedRequest::new(record, stored);
             assert_eq!(
                 recorded.matches(retry, &[], Some(&today)),

@@ -11,8 +11,8 @@ use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
 /// Returns the expression that replaces a call, or nothing. It keeps Citus from delegating a call that is part of a
-/// larger statement, has a NULL scope, depends on this session's settings or transaction mode, or is made by a role that
-/// Citus cannot connect as.
+/// larger statement, has a NULL scope, depends on this session's settings or transaction mode, or is made by a role
+/// that Citus cannot connect as.
 pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()

@@ -27,10 +27,7 @@ fn accept_message<'a>(
 ) -> Result<Datum> {
     let CheckedMessage { inbox, message_id } = batch::open_message(call, subscriber, message_id)?;
     let keyed_call = KeyedCall {
-        identity: Identity::Message {
-            subscriber: inbox.subscriber,
-            message_id,
-        },
+        identity: Identity::message(inbox.subscriber, message_id),
         incoming: batch::incoming(inbox.subscriber, message_id, message, &inbox.contract),
         account_id: None,
         contract: Some(Rc::clone(&inbox.contract)),

@@ -256,10 +256,7 @@ fn run_range<'a>(
         EffectSignature::Single => {
             let each = messages.iter().enumerate().map(|(n, delivery)| {
                 offset.set(Some(n));
-                let identity = Identity::Message {
-                    subscriber,
-                    message_id: delivery.id(),
-                };
+                let identity = Identity::message(subscriber, delivery.id());
                 unfinished::open(
                     identity.to_owned(),
                     ReservationKind::Running,

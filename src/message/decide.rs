@@ -81,12 +81,7 @@ fn classify<'a>(
         is_inserted,
         failed,
     } = reserved;
-    let MessageBatch {
-        contract,
-        subscriber,
-        deliveries,
-    } = batch;
-    let subscriber = *subscriber;
+    let (contract, subscriber, deliveries) = (&batch.contract, batch.subscriber, &batch.deliveries);
     let stored = allocator::collect(
         records
             .iter()
@@ -102,10 +97,7 @@ fn classify<'a>(
         if is_inserted[n] {
             return Ok(MessageDecision::Accepted);
         }
-        let identity = Identity::Message {
-            subscriber,
-            message_id: delivery.id(),
-        };
+        let identity = Identity::message(subscriber, delivery.id());
         let request = incoming(subscriber, delivery.id(), delivery.message, contract);
         let verdict = record::replay_one_of_many(record, stored, &request, now);
         count::verdict(identity, record, &verdict, now);

@@ -6,7 +6,7 @@ use crate::grant::Access;
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::limits::MAX_KEY_BYTES;
 use crate::once::first_call;
-use crate::once::permission::{contract_of, open_for_table_with};
+use crate::once::permission::{self, contract_of};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
 use crate::record::IncomingRequest;
@@ -62,7 +62,7 @@ pub fn open_request_with<'a>(
         Operation::Message => RecordTable::Messages,
         Operation::Named(_) => RecordTable::Requests,
     };
-    let store = open_for_table_with(call, table, access, || scope.bytes().to_vec())?;
+    let store = permission::open(call, access, || scope.bytes().to_vec())?.for_table(table)?;
     let contract = contract_of(call, &store, operation)?;
     let request_key = match request_key {
         None if !contract.key_required => None,
@@ -116,10 +116,7 @@ impl<'a> CheckedRequest<'a> {
                 subscriber: self.scope,
                 message_id: self.memory.uuid(identity::parse_credit_key(request_key)?),
             }),
-            Operation::Message => Ok(Identity::Message {
-                subscriber: self.scope,
-                message_id: request_key,
-            }),
+            Operation::Message => Ok(Identity::message(self.scope, request_key)),
             Operation::Named(operation) => Ok(Identity::Request {
                 scope: self.scope,
                 operation,

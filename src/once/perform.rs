@@ -167,7 +167,8 @@ pub enum Reservation<'a> {
 }
 
 /// Inserts a record for the key, or returns the existing one. The new record holds the result of `predict`, or is
-/// pending if that is `None`. `updated_account` is the account whose balance the call will update if it acquires the key.
+/// pending if that is `None`. `updated_account` is the account whose balance the call will update if it acquires the
+/// key.
 ///
 /// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`MAX_TRIES`]
 /// conflicting inserts.

@@ -17,17 +17,7 @@ pub fn open_for_table<'a>(
     table: RecordTable,
     scope: impl FnOnce() -> Vec<u8>,
 ) -> Result<Store<'a>> {
-    open_for_table_with(call, table, Access::Use, scope)
-}
-
-/// Like [`open_for_table`], but requires the given access level instead of `use`.
-pub fn open_for_table_with<'a>(
-    call: &FunctionCall<'a>,
-    table: RecordTable,
-    access: Access,
-    scope: impl FnOnce() -> Vec<u8>,
-) -> Result<Store<'a>> {
-    open(call, access, scope)?.for_table(table)
+    open(call, Access::Use, scope)?.for_table(table)
 }
 
 /// Opens the store for SQL access only, without choosing a record table. Fails with 42501 unless the caller has

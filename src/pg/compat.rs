@@ -3,6 +3,7 @@
 //! Each `#[cfg]` lists only the older versions, so a future PostgreSQL version compiles the newest variant.
 
 use core::ffi::c_void;
+use core::ptr::null_mut;
 use pgrx::pg_sys;
 
 /// Version-dependent declarations. The rules of [`crate::pg::unguarded`] apply.
@@ -61,17 +62,9 @@ pub unsafe fn index_beginscan(
     unsafe {
         // No flags: the scan does not promise to be read-only, because the call may go on to write the row.
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17", feature = "pg18")))]
-        return unguarded::index_beginscan(
-            table,
-            index,
-            snapshot,
-            core::ptr::null_mut(),
-            keys,
-            0,
-            0,
-        );
+        return unguarded::index_beginscan(table, index, snapshot, null_mut(), keys, 0, 0);
         #[cfg(feature = "pg18")]
-        return unguarded::index_beginscan(table, index, snapshot, core::ptr::null_mut(), keys, 0);
+        return unguarded::index_beginscan(table, index, snapshot, null_mut(), keys, 0);
         #[cfg(any(feature = "pg15", feature = "pg16", feature = "pg17"))]
         return unguarded::index_beginscan(table, index, snapshot, keys, 0);
     }
@@ -298,8 +291,8 @@ pub unsafe fn update(
                     feature = "pg18"
                 )))]
                 0,
-                core::ptr::null_mut(),
-                core::ptr::null_mut(),
+                null_mut(),
+                null_mut(),
                 true,
                 &mut failure,
                 &mut lock,

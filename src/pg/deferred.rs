@@ -113,8 +113,9 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         let mut context = 0;
         // SAFETY: reads backend-local variables.
         unsafe { pg_sys::GetUserIdAndSecContext(&mut user, &mut context) };
-        // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this module
-        // set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers itself.
+        // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this
+        // module set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers
+        // itself.
         let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
             context & !restricted
         } else {

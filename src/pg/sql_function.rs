@@ -10,8 +10,8 @@ pub struct Signature {
 /// Exports functions to PostgreSQL under their C symbols: `symbol(argument types) = body`. The body gets the call and
 /// each argument as an `Option`, which is `None` for NULL.
 ///
-/// This replaces `#[pg_extern]`, because one library must serve the install scripts of all releases under fixed symbols.
-/// pgrx also lacks `regprocedure`, and resolves composite types through the caller's `search_path`.
+/// This replaces `#[pg_extern]`, because one library must serve the install scripts of all releases under fixed
+/// symbols. pgrx also lacks `regprocedure`, and resolves composite types through the caller's `search_path`.
 macro_rules! sql_functions {
     ($($symbol:ident($($argument:ident),*) = $body:path;)*) => {
         $(#[allow(unsafe_code)]

@@ -177,8 +177,7 @@ thread_local! {
     static CALLBACKS: Cell<Option<Callbacks>> = const { Cell::new(None) };
 }
 
-/// Registers the transaction callbacks; [`register_subtransaction_callback`] registers the subtransaction callback. Called once
-/// per backend.
+/// Registers the transaction callbacks, but not the subtransaction callback. Called once per backend.
 pub fn register_callbacks(callbacks: Callbacks) {
     CALLBACKS.set(Some(callbacks));
     // SAFETY: the callback lives as long as the library, which is never unloaded. pgrx's `register_xact_callback` is
@@ -212,7 +211,8 @@ unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument:
             return;
         };
         match event {
-            // These events occur after deferred triggers have run, so the check also sees keys that such triggers reserved.
+            // These events occur after deferred triggers have run, so the check also sees keys that such triggers
+            // reserved.
             XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
                 check();
                 citus::require_atomic_commit();

@@ -10,6 +10,7 @@ use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, KeyedCall, Reservation};
 use crate::pg::call::FunctionCall;
 use crate::pg::transaction;
+use crate::record::RecordState::{Completed, Refused};
 use crate::record::{Outcome, RecordState, ReplayVerdict};
 use crate::store::Deadline;
 use crate::value::{Json, Text};
@@ -47,13 +48,7 @@ fn complete_request<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = arguments::open_request(call, scope, operation, request_key)?;
-    finish(
-        call,
-        &checked,
-        RecordState::Completed,
-        response,
-        http_status,
-    )
+    finish(call, &checked, Completed, response, http_status)
 }
 
 fn refuse_request<'a>(
@@ -65,7 +60,7 @@ fn refuse_request<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = arguments::open_request(call, scope, operation, request_key)?;
-    finish(call, &checked, RecordState::Refused, response, http_status)
+    finish(call, &checked, Refused, response, http_status)
 }
 
 /// Implements the overload of `complete_request` that takes no key, and completes the transaction's only open
@@ -86,13 +81,7 @@ fn complete_request_without_key<'a>(
         text(only.operation()),
         text(only.request_key()),
     )?;
-    finish(
-        call,
-        &checked,
-        RecordState::Completed,
-        response,
-        http_status,
-    )
+    finish(call, &checked, Completed, response, http_status)
 }
 
 fn finish<'a>(

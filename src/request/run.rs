@@ -100,11 +100,8 @@ fn run<'a>(
         run: &|| run_effect(request),
     };
     if checked.request_key.is_none() {
-        return Ok(to_datum(
-            call,
-            &effect.run_without_key(request)?,
-            &checked.contract,
-        ));
+        let outcome = effect.run_without_key(request)?;
+        return Ok(to_datum(call, &outcome, &checked.contract));
     }
     let deadline = arguments::deadline_for(&checked.contract, arguments.wait_timeout)?;
     let keyed_call = KeyedCall::new(&checked, checked.incoming(request), deadline)?;

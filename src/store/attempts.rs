@@ -70,9 +70,8 @@ impl<'a> Store<'a> {
             Direct::Done(is_changed) => Ok(is_changed),
             Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
         };
-        Self::run_until(deadline, change, || {
-            Self::fail_with_timeout(identity.operation())
-        })
+        let timed_out = || Self::fail_with_timeout(identity.operation());
+        Self::run_until(deadline, change, timed_out)
     }
 
     /// Returns the attempt history of a key, oldest entry first.

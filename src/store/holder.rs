@@ -93,7 +93,7 @@ impl<'a> Store<'a> {
     }
 
     /// Counts a timeout, and returns the "in progress" error.
-    pub(super) fn fail_with_timeout(operation: Operation<'_>) -> Error {
+    pub fn fail_with_timeout(operation: Operation<'_>) -> Error {
         Self::count_timeout(operation);
         Error::InProgress
     }

@@ -12,6 +12,8 @@ use crate::pg::catalog::TableObject;
 use crate::pg::values;
 use crate::value::{column, Column, ColumnType};
 
+const DEFAULT_NOW: &str = "not null = clock_timestamp()";
+
 /// The installed definition of a table that stores idempotency records.
 #[derive(Debug)]
 pub struct Layout {
@@ -59,8 +61,7 @@ static DEBITS: Layout = Layout {
     request: &[column("request", ColumnType::Json).with_constraints("not null")],
     result: &[column("response", ColumnType::Json).with_constraints("not null")],
     attempt: &[],
-    created_at: column("created_at", ColumnType::Timestamp)
-        .with_constraints("not null = clock_timestamp()"),
+    created_at: column("created_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -83,8 +84,7 @@ static CREDITS: Layout = Layout {
     ],
     result: &[],
     attempt: &[],
-    created_at: column("processed_at", ColumnType::Timestamp)
-        .with_constraints("not null = clock_timestamp()"),
+    created_at: column("processed_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -106,8 +106,7 @@ static MESSAGES: Layout = Layout {
     ],
     result: &[],
     attempt: &[],
-    created_at: column("accepted_at", ColumnType::Timestamp)
-        .with_constraints("not null = clock_timestamp()"),
+    created_at: column("accepted_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
     others: &[],
     lease_index: None,
     checks: &[],
@@ -142,8 +141,7 @@ static REQUESTS: Layout = Layout {
         column("attempt", ColumnType::Int),
         column("lease_until", ColumnType::Timestamp),
     ],
-    created_at: column("created_at", ColumnType::Timestamp)
-        .with_constraints("not null = clock_timestamp()"),
+    created_at: column("created_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
     others: &[
         column("token", ColumnType::Uuid),
         column("recovery_point", ColumnType::Text),

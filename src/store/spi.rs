@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation, RecordTable};
 use crate::pg::errors::{self, RaisedError};
 use crate::pg::spi::{self, StatementRun};
-use crate::pg::{citus, extension, locks, roles, waiting};
+use crate::pg::{citus, extension, locks, roles};
 use crate::record::{self, Record, RecordResult, RecordState};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
@@ -167,17 +167,10 @@ impl<'a> Store<'a> {
             let constraint = raised.unique_violation_of(schema, table)?;
             layout::is_arbiter(primary_key, &constraint).then_some(Error::Serialization)
         };
-        errors::map_pg_error(
-            || match deadline.remaining() {
-                None => insert(),
-                // Another transaction may have inserted the key since this call last checked. The limit applies only to
-                // the wait for that transaction, not to waits in a foreign key check or a trigger.
-                Some(limit) => {
-                    waiting::with_timeout(limit, insert, || Self::fail_with_timeout(operation))
-                }
-            },
-            unsettled,
-        )
+        let timed_out = || Self::fail_with_timeout(operation);
+        // Another transaction may have inserted the key since this call last checked. The limit applies only to the
+        // wait for that transaction, not to waits in a foreign key check or a trigger.
+        errors::map_pg_error(|| Self::run_until(deadline, insert, timed_out), unsettled)
     }
 
     pub(super) fn find_by_sql(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {

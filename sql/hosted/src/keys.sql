@@ -5,7 +5,7 @@
 -- The argument caller_timeout is the caller's lock_timeout, which a function's SET clause would otherwise hide.
 --
 -- Throughout this edition, "FOR round IN 1..100" repeats a call that has lost a race with another transaction, and the
--- call fails with 40001 after the last round. The limit is the extension's ROUNDS, in src/once/perform.rs. The private
+-- call fails with 40001 after the last round. That is the extension's MAX_TRIES, in src/once/perform.rs. The private
 -- SQLSTATE IDM01 is raised only to roll back the block that catches it.
 
 -- Converts the value of a timeout setting to milliseconds. A number without a unit is taken as milliseconds.

@@ -97,7 +97,8 @@ mod version {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn request() {
         allocator::with_spare_block(|| {
-            // SAFETY: this runs as `shmem_request_hook`, where calling the previous hook and requesting memory are allowed.
+            // SAFETY: this runs as `shmem_request_hook`, where calling the previous hook and requesting memory are
+            // allowed.
             unsafe {
                 if let Some(other) = OTHERS.get().0 {
                     other();
@@ -110,8 +111,8 @@ mod version {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn start() {
         allocator::with_spare_block(|| {
-            // SAFETY: the postmaster calls this after creating shared memory, at startup and after a crash, when no backend
-            // is running.
+            // SAFETY: the postmaster calls this after creating shared memory, at startup and after a crash, when no
+            // backend is running.
             unsafe {
                 if let Some(other) = OTHERS.get().1 {
                     other();

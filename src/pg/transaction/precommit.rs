@@ -70,8 +70,8 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
             event,
             XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE
         ) {
-            // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not change
-            // while the server iterates over it.
+            // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not
+            // change while the server iterates over it.
             IS_NEEDED.set(false);
             check();
         }

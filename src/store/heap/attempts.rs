@@ -43,8 +43,8 @@ impl<'a> HeapAccess<'a> {
         self.is_uncontended.take()
     }
 
-    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken. `was_absent` is
-    /// whether the key had no index entry at the last lookup.
+    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken. `was_absent`
+    /// is whether the key had no index entry at the last lookup.
     pub fn reserve_attempt(
         &self,
         new: &NewRecord<'_, 'a>,

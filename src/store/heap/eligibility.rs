@@ -223,18 +223,10 @@ pub fn changes(
 ) -> Vec<String> {
     let changes = inspect(relation, |table| {
         let mut changes = table.obstacles();
-        changes.extend(changed_objects(table, own_key, installed));
+        changes.extend(layout::differences(&table.objects(own_key), installed));
         changes
     });
     changes.unwrap_or_default()
-}
-
-fn changed_objects(
-    table: &CatalogTable,
-    own_key: Option<&str>,
-    installed: &[TableObject],
-) -> Vec<String> {
-    layout::differences(&table.objects(own_key.unwrap_or_default()), installed)
 }
 
 /// Makes deparsed expressions independent of the session's settings.
@@ -261,7 +253,7 @@ fn require_objects(
     own_key: Option<&str>,
     installed: &[TableObject],
 ) -> Eligible<()> {
-    let changes = changed_objects(table, own_key, installed);
+    let changes = layout::differences(&table.objects(own_key), installed);
     changes.into_iter().next().map_or(Ok(()), Err)
 }
 
@@ -305,10 +297,8 @@ fn of_history(table: &CatalogTable) -> Eligible<ColumnNumbers> {
 
 /// Checks the provider secret table. Direct access never writes it, so only the `secret` column must be unchanged.
 fn of_secret(table: &CatalogTable) -> Eligible<ColumnNumbers> {
-    if !table
-        .objects("")
-        .contains(&layout::column_object(&SECRET_COLUMN))
-    {
+    let secret = layout::column_object(&SECRET_COLUMN);
+    if !table.objects(None).contains(&secret) {
         return Err(format!("column \"{}\" was changed", SECRET_COLUMN.name));
     }
     Ok(ColumnNumbers {

@@ -21,13 +21,7 @@ impl<'a> HeapAccess<'a> {
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
-        let key = |&message_id: &Text<'a>| {
-            let identity = Identity::Message {
-                subscriber,
-                message_id,
-            };
-            identity.key()
-        };
+        let key = |&message_id: &Text<'a>| Identity::message(subscriber, message_id).key();
         let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
         let found = open.lookup_many(&keys, |slot| unsafe {
@@ -111,10 +105,7 @@ fn row_of<'a>(
     message: &NewMessage<'a>,
 ) -> Vec<(i16, Value<'a>)> {
     let record = NewRecord {
-        identity: Identity::Message {
-            subscriber,
-            message_id: message.message_id,
-        },
+        identity: Identity::message(subscriber, message.message_id),
         request: &message.request,
         result: &RecordResult::COMPLETED,
         updated_account: None,

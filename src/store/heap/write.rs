@@ -26,8 +26,8 @@ pub struct Inserted {
     pub waited: bool,
 }
 
-/// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `was_absent` if the
-/// key had no index entry at the last lookup, to skip the conflict check before the first try.
+/// Inserts a row unless its key already exists, after waiting for concurrent inserts of the key. Set `was_absent` if
+/// the key had no index entry at the last lookup, to skip the conflict check before the first try.
 ///
 /// # Safety
 /// The table is locked for writing, and `columns` [fit](ColumnValues) it.

@@ -1,6 +1,7 @@
 //! The layouts of tables that hold no idempotency records.
 
 use crate::pg::catalog::TableObject;
+use crate::store::layout::DEFAULT_NOW;
 use crate::value::{column, Column, ColumnType};
 
 /// The installed definition of a table that holds no idempotency records, such as the attempt history.
@@ -25,8 +26,7 @@ pub static POSITIONS: AuxiliaryTable = AuxiliaryTable {
     ],
     others: &[
         column("position", ColumnType::Bigint).with_constraints("not null"),
-        column("accepted_at", ColumnType::Timestamp)
-            .with_constraints("not null = clock_timestamp()"),
+        column("accepted_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
     ],
     triggers: &[],
 };
@@ -46,8 +46,7 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
         column("attempt", ColumnType::Int).with_constraints("not null"),
         column("token", ColumnType::Uuid),
         column("note", ColumnType::Text),
-        column("happened_at", ColumnType::Timestamp)
-            .with_constraints("not null = clock_timestamp()"),
+        column("happened_at", ColumnType::Timestamp).with_constraints(DEFAULT_NOW),
         column("role", ColumnType::Text).with_constraints("not null"),
         column("login_role", ColumnType::Text).with_constraints("not null"),
         column("application_name", ColumnType::Text),

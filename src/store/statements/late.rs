@@ -111,15 +111,15 @@ impl LateColumns {
     }
 }
 
-/// The time when a committing transaction's records become visible, or NULL if `$2` is, for a prepared one. The clock is
-/// read again because the statement may have waited for a lock on the table.
+/// The time when a committing transaction's records become visible, or NULL if `$2` is, for a prepared one. The clock
+/// is read again because the statement may have waited for a lock on the table.
 const VISIBLE_AT: &str =
     "CASE WHEN $2 IS NOT NULL THEN GREATEST($2, pg_catalog.clock_timestamp()) END";
 
 /// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
 /// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
-/// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the earliest
-/// timestamp of a record, because the clock may have stepped back.
+/// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the
+/// earliest timestamp of a record, because the clock may have stepped back.
 pub fn insert(schema: &str, periods: bool) -> Statement {
     let schema = quoted(schema);
     let (start_column, start) = if periods {
