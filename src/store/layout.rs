@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_arbiter_and_its_twins_are_the_arbiter() {
+    fn reindex_concurrently_copies_count_as_the_primary_key() {
         let is_key = |constraint| is_arbiter(DEBITS.primary_key, constraint);
         assert!(is_key("request_result_pkey"));
         assert!(is_key("request_result_pkey_ccnew"));
