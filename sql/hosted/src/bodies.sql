@@ -14,7 +14,7 @@ LANGUAGE sql IMMUTABLE
 RETURN 'strict $.** ? (@.abs() > 1e99)'::jsonpath;
 
 -- Whether a value contains neither NaN nor an infinity. JSON_QUERY can put these into jsonb, whose text then cannot be
--- restored.
+-- restored. scale() is NULL only for NaN and the infinities.
 CREATE FUNCTION @extschema@.idempotency_is_finite(body jsonb) RETURNS bool
 LANGUAGE plpgsql IMMUTABLE SET search_path FROM CURRENT AS $$
 BEGIN

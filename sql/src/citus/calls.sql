@@ -1,6 +1,7 @@
 -- Supports calls on a Citus cluster, and finds the prepared transactions that they leave behind.
 
--- STABLE, because Citus does not delegate a call with volatile arguments. It evaluates this function on the worker.
+-- Wraps the amount argument of a delegated call, so that the worker sets the caller's wait_timeout before it runs the
+-- call. STABLE, because Citus does not delegate a call with volatile arguments.
 CREATE FUNCTION @extschema@.idempotency_with_wait_timeout(amount int8, milliseconds int4) RETURNS int8
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
