@@ -12,9 +12,19 @@ pub struct Action {
     pub variants: &'static [Contender],
     /// A second baseline for clients that prepare no statements, unless `baseline` is a function already.
     pub as_functions: Option<Contender>,
+    /// A second baseline for the variants' comparison, if `baseline` guarantees less than the call does.
+    pub same_guarantee: Option<Contender>,
 }
 
 impl Action {
+    pub const fn without_variants(&self) -> Self {
+        Self {
+            variants: &[],
+            same_guarantee: None,
+            ..*self
+        }
+    }
+
     pub const fn edition(&self) -> Contender {
         self.extension.in_edition(EDITION)
     }
@@ -31,6 +41,10 @@ pub const DURABLE: &str = "durable";
 pub const REPLAYED: &str = "replayed";
 /// Like `CPU_BOUND`, with statements that are not prepared.
 pub const UNPREPARED: &str = "unprepared";
+/// Like `CPU_BOUND`, at that isolation level.
+pub const SERIALIZABLE: &str = "SERIALIZABLE";
+/// Like `CPU_BOUND`, with an audit trigger on every contender's accounts.
+pub const AUDITED: &str = "with an audit trigger";
 
 /// The name of the baseline's second copy, whose ratio to the first shows the error of the method.
 pub const CONTROL: &str = "control";
@@ -50,6 +64,7 @@ pub const DEBIT: Action = Action {
         ..contender("extension, SPI", "debit_once")
     }],
     as_functions: None,
+    same_guarantee: None,
 };
 
 pub const CREDIT: Action = Action {
@@ -58,6 +73,7 @@ pub const CREDIT: Action = Action {
     baseline: contender("hand-written statement", "consume_statement"),
     variants: &[],
     as_functions: None,
+    same_guarantee: None,
 };
 
 pub const ACCEPTANCE: Action = Action {
@@ -66,15 +82,19 @@ pub const ACCEPTANCE: Action = Action {
     baseline: contender("hand-written statement", "accept_statement"),
     variants: &[],
     as_functions: None,
+    same_guarantee: None,
 };
 
 const TAKE: &str = "take:v1";
+/// Like `run_once`, inserts the key before the effect, so that a concurrent duplicate waits instead of failing.
+const RUN_FUNCTION: Contender = contender("hand-written function", "run_function").of(TAKE);
 pub const RUN_ONCE: Action = Action {
     name: "run_once",
     extension: contender(EXTENSION, "run_once").of(TAKE),
     baseline: contender("hand-written statement", "run_statement").of(TAKE),
     variants: &[contender("extension, run_sql_once", "run_sql_once").of(TAKE)],
-    as_functions: Some(contender("hand-written function", "run_function").of(TAKE)),
+    as_functions: Some(RUN_FUNCTION),
+    same_guarantee: Some(RUN_FUNCTION),
 };
 
 // These operations are configured in `contracts.sql`.
@@ -88,6 +108,7 @@ pub const RESERVATION: Action = Action {
     baseline: contender("hand-written statements", "reserve_by_hand").of(RESERVED),
     variants: &[],
     as_functions: Some(contender("hand-written functions", "reserve_functions").of(RESERVED)),
+    same_guarantee: None,
 };
 pub const LARGE: Action = Action {
     name: "reservation with a 16 kB response",
@@ -103,4 +124,5 @@ pub const ATTEMPT: Action = Action {
     baseline: contender("hand-written statements", "attempt_by_hand").of(UNRECONCILED),
     variants: &[WITH_HISTORY, EDITION_WITH_HISTORY],
     as_functions: Some(contender("hand-written functions", "attempt_functions").of(UNRECONCILED)),
+    same_guarantee: None,
 };

@@ -77,6 +77,9 @@ pub struct Load<'a> {
     pub synchronous: bool,
     /// Whether the statements are prepared. Otherwise, the server parses and plans them for each call.
     pub prepared: bool,
+    /// Whether transactions run at SERIALIZABLE instead of READ COMMITTED. After a serialization failure, a
+    /// transaction is retried with the same key, and counts once. Requires `Length::Seconds`.
+    pub serializable: bool,
     pub keys: Keys,
     /// The `:response` of reservations and attempts.
     pub response: &'a str,
@@ -86,6 +89,13 @@ impl Load<'_> {
     pub fn synchronous(self) -> Self {
         Self {
             synchronous: true,
+            ..self
+        }
+    }
+
+    pub fn serializable(self) -> Self {
+        Self {
+            serializable: true,
             ..self
         }
     }
@@ -147,14 +157,13 @@ impl Load<'_> {
             .arg(format!("--define=response={}", self.response))
             .arg(format!("--host={}", server.host))
             .arg(format!("--port={}", server.port))
-            .arg(format!("--username={}", contender.user))
-            .env(
-                "PGOPTIONS",
-                format!(
-                    "-c synchronous_commit={}",
-                    if self.synchronous { "on" } else { "off" }
-                ),
-            );
+            .arg(format!("--username={}", contender.user));
+        let mut options = format!("-c synchronous_commit={}", self.synchronous);
+        if self.serializable {
+            options.push_str(" -c default_transaction_isolation=serializable");
+            command.arg("--max-tries=0");
+        }
+        command.env("PGOPTIONS", options);
         match self.length {
             Length::Seconds(seconds) => command.arg(format!("--time={seconds}")),
             Length::Transactions(all) => command.arg(format!(

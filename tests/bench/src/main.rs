@@ -100,6 +100,7 @@ impl Bench {
             accounts: self.accounts,
             synchronous: false,
             prepared: true,
+            serializable: false,
             keys: Keys::Random,
             response: RESPONSE,
         }

@@ -89,6 +89,10 @@ impl Latencies {
         let mut latencies = Vec::new();
         for file in fs::read_dir(folder)? {
             for line in fs::read_to_string(file?.path())?.lines() {
+                // The end of the run has interrupted this transaction's retries.
+                if line.contains("failed") {
+                    continue;
+                }
                 let fields: Vec<f64> = line
                     .split(' ')
                     .filter_map(|field| field.parse().ok())

@@ -3,8 +3,8 @@
 use anyhow::{ensure, Result};
 
 use crate::actions::{
-    Action, ACCEPTANCE, ATTEMPT, BARE, CONTROL, CPU_BOUND, CREDIT, DEBIT, DURABLE, LARGE, REPLAYED,
-    RESERVATION, RUN_ONCE, UNPREPARED,
+    Action, ACCEPTANCE, ATTEMPT, AUDITED, BARE, CONTROL, CPU_BOUND, CREDIT, DEBIT, DURABLE, LARGE,
+    REPLAYED, RESERVATION, RUN_ONCE, SERIALIZABLE, UNPREPARED,
 };
 use crate::load::{Contender, Keys, Length, Load};
 use crate::report::{median, Reach, Report};
@@ -55,10 +55,7 @@ pub fn attempts(bench: &Bench, report: &mut Report) -> Result<()> {
 fn with_effect(bench: &Bench, report: &mut Report, action: &Action) -> Result<()> {
     let load = bench.load(DATABASE);
     compare(bench, report, action, CPU_BOUND, load)?;
-    let action = Action {
-        variants: &[],
-        ..*action
-    };
+    let action = action.without_variants();
     compare(bench, report, &action, DURABLE, load.synchronous())
 }
 
@@ -67,6 +64,32 @@ fn without_effect(bench: &Bench, report: &mut Report, action: &Action) -> Result
     without_fsync(bench, || compare(bench, report, action, CPU_BOUND, load))?;
     // A new database has no writes left that `fsync = off` has kept from the disk.
     with_requests(bench, || compare(bench, report, action, DURABLE, load))
+}
+
+pub fn serializable(bench: &Bench, report: &mut Report) -> Result<()> {
+    let mut measure = |action: Action, load: Load<'_>| {
+        let action = action.without_variants();
+        compare(bench, report, &action, SERIALIZABLE, load.serializable())
+    };
+    for action in [DEBIT, CREDIT, ACCEPTANCE, RUN_ONCE] {
+        measure(action, bench.load(DATABASE))?;
+    }
+    without_fsync(bench, || {
+        measure(RESERVATION, bench.load(REQUESTS).synchronous())
+    })
+}
+
+/// A trigger on `account` makes the extension use SQL.
+pub fn audited(bench: &Bench, report: &mut Report) -> Result<()> {
+    const NAME: &str = "audited";
+    let server = &bench.server;
+    database::copy(server, DATABASE, NAME)?;
+    let debit = DEBIT.without_variants();
+    let result = server
+        .run(NAME, include_str!("../../sql/audit.sql"))
+        .and_then(|()| compare(bench, report, &debit, AUDITED, bench.load(NAME)));
+    database::drop(server, NAME)?;
+    result
 }
 
 pub fn large(bench: &Bench, report: &mut Report) -> Result<()> {
@@ -84,10 +107,7 @@ fn large_response(bench: &Bench) -> Result<String> {
 
 pub fn unprepared(bench: &Bench, report: &mut Report) -> Result<()> {
     let mut measure = |action: Action, load: Load<'_>| {
-        let action = Action {
-            variants: &[],
-            ..action
-        };
+        let action = action.without_variants();
         let load = Load {
             prepared: false,
             ..load
@@ -138,10 +158,7 @@ pub fn new_session(bench: &Bench, report: &mut Report) -> Result<()> {
 
 pub fn replays(bench: &Bench, report: &mut Report) -> Result<()> {
     let mut measure = |action: Action, load: Load<'_>| {
-        let action = Action {
-            variants: &[],
-            ..action
-        };
+        let action = action.without_variants();
         let load = Load {
             keys: Keys::Seeded,
             ..load
@@ -217,6 +234,7 @@ fn compare(
     if !load.prepared {
         baselines.extend(action.as_functions);
     }
+    baselines.extend(action.same_guarantee);
     let control = Contender {
         name: CONTROL,
         ..action.baseline

@@ -69,6 +69,12 @@ pub const MEASURES: &[Measure] = &[
         calls::large,
     ),
     measure("attempts", "begin and complete an attempt", calls::attempts),
+    measure("serializable", "calls at SERIALIZABLE", calls::serializable),
+    measure(
+        "trigger",
+        "debit_once with an audit trigger",
+        calls::audited,
+    ),
     measure("replay", "replays", calls::replays),
     measure("unprepared", "unprepared statements", calls::unprepared),
     measure("session", "a new session's first call", calls::new_session),

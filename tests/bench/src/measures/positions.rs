@@ -1,14 +1,14 @@
 //! Measures accepting 100,000 positions of one stream in a single transaction.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{ensure, Result};
-use postgres::Client;
+use postgres::{Client, Statement};
 
 use crate::load::{contender, Contender};
 use crate::report::{Reach, Report};
-use crate::server::CALLER;
-use crate::{rounds, Bench, DATABASE};
+use crate::rounds::Rounds;
+use crate::{Bench, DATABASE};
 
 const POSITIONS: i64 = 100_000;
 const BATCH: i64 = 1_000;
@@ -29,29 +29,80 @@ const UPSERT: Contender = contender(
 );
 
 pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
-    let mut session = bench.server.session(DATABASE, CALLER)?;
-    session.batch_execute("SET synchronous_commit = off")?;
-    let rates = rounds::alternate(&[ACCEPT, UPSERT], bench.rounds, |contender, round| {
-        rate(&mut session, contender, &format!("round {round}"))
-    })?;
-    let group = "100,000 positions in one transaction, 1,000 per call";
-    rates.tell(report, group, "/s");
-    rates.compare_with_target(report, group, ACCEPT, UPSERT, Reach::AtLeast(0.25));
+    for level in ["READ COMMITTED", "SERIALIZABLE"] {
+        let rates = rates(bench, level)?;
+        let group = format!("100,000 positions in one transaction, 1,000 per call, {level}");
+        rates.tell(report, &group, "/s");
+        rates.compare_with_target(report, &group, ACCEPT, UPSERT, Reach::AtLeast(0.25));
+    }
     Ok(())
 }
 
-/// Returns the positions accepted per second.
-fn rate(session: &mut Client, contender: Contender, stream: &str) -> Result<f64> {
-    let statement = session.prepare(contender.script)?;
-    let started = Instant::now();
-    let mut transaction = session.transaction()?;
-    let mut accepted = 0;
+struct Runner {
+    contender: Contender,
+    session: Client,
+    statement: Statement,
+    /// The time that its statements have taken in the current round.
+    spent: Duration,
+    rates: Vec<f64>,
+}
+
+/// Measures the positions accepted per second. A round lasts until every contender has run for `bench.seconds`. The
+/// first round is not reported.
+fn rates(bench: &Bench, level: &str) -> Result<Rounds> {
+    let mut runners = Vec::new();
+    for contender in [ACCEPT, UPSERT] {
+        let mut session = bench.server.session(DATABASE, contender.user)?;
+        session.batch_execute(&format!(
+            "SET synchronous_commit = off; SET default_transaction_isolation = '{level}'"
+        ))?;
+        runners.push(Runner {
+            contender,
+            statement: session.prepare(contender.script)?,
+            session,
+            spent: Duration::ZERO,
+            rates: Vec::new(),
+        });
+    }
+    for round in 0..=bench.rounds {
+        let mut streams = 0;
+        while runners.iter().any(|it| it.spent.as_secs() < bench.seconds) {
+            streams += 1;
+            accept_stream(&mut runners, &format!("{level} {round} {streams}"))?;
+        }
+        for runner in &mut runners {
+            let seconds = std::mem::take(&mut runner.spent).as_secs_f64();
+            runner.rates.push((streams * POSITIONS) as f64 / seconds);
+        }
+    }
+    let reported = |it: &Runner| (it.contender, it.rates[1..].to_vec());
+    Ok(Rounds(runners.iter().map(reported).collect()))
+}
+
+/// Has each contender accept the positions of a new stream in one transaction.
+fn accept_stream(runners: &mut [Runner], stream: &str) -> Result<()> {
+    take_turns(runners, |it| Ok(it.session.batch_execute("BEGIN")?))?;
     for first in (1..=POSITIONS).step_by(BATCH as usize) {
         let last = first + BATCH - 1;
-        let row = transaction.query_one(&statement, &[&stream, &first, &last])?;
-        accepted += row.get::<_, i64>(0);
+        take_turns(runners, |it| {
+            let row = it
+                .session
+                .query_one(&it.statement, &[&stream, &first, &last])?;
+            let accepted: i64 = row.get(0);
+            ensure!(accepted == BATCH, "{accepted} of {BATCH} were accepted");
+            Ok(())
+        })?;
     }
-    transaction.commit()?;
-    ensure!(accepted == POSITIONS, "{accepted} positions were accepted");
-    Ok(POSITIONS as f64 / started.elapsed().as_secs_f64())
+    take_turns(runners, |it| Ok(it.session.batch_execute("COMMIT")?))
+}
+
+/// Times one statement of each contender, in random order.
+fn take_turns(runners: &mut [Runner], send: impl Fn(&mut Runner) -> Result<()>) -> Result<()> {
+    fastrand::shuffle(runners);
+    for runner in runners {
+        let started = Instant::now();
+        send(runner)?;
+        runner.spent += started.elapsed();
+    }
+    Ok(())
 }
