@@ -3,7 +3,6 @@
 use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::RecordTable;
-use crate::once::visibility::account_not_found;
 use crate::once::MAX_TRIES;
 use crate::store::Store;
 
@@ -30,7 +29,7 @@ fn update_balance(
         // No row was updated, so read the balance to find out why. If a concurrent credit has made the balance
         // sufficient since the update, the loop tries again.
         match store.balance(account_id)? {
-            None => return Err(account_not_found(store, table, account_id)),
+            None => return Err(store.account_not_found(table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {
                 return Err(Error::InsufficientBalance)
             }

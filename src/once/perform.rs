@@ -72,9 +72,9 @@ impl<'a> KeyedCall<'a> {
     /// mismatch or wait reveals that the account exists.
     fn require_visible_account(&self, store: &Store<'a>) -> Result<()> {
         match self.account_id {
-            Some(account_id) if !visibility::is_visible(store, account_id)? => Err(
-                visibility::account_not_found(store, self.identity.table(), account_id),
-            ),
+            Some(account_id) if !visibility::is_visible(store, account_id)? => {
+                Err(store.account_not_found(self.identity.table(), account_id))
+            }
             _ => Ok(()),
         }
     }

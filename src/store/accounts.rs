@@ -1,11 +1,13 @@
 //! Chooses the access path for reading and changing a balance.
 
 use crate::balance::Direction;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::identity::RecordTable;
-use crate::pg::locks;
+use crate::pg::errors::ErrorReport;
+use crate::pg::{locks, transaction};
 use crate::store::heap::Direct;
-use crate::store::Store;
+use crate::store::statements::Action;
+use crate::store::{layout, Store};
 
 impl Store<'_> {
     /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates.
@@ -31,7 +33,8 @@ impl Store<'_> {
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// Reads the balance for [`Store::predict`] when the call uses SQL. Returns `None` if the record table or `account`
+    /// Reads the balance for [`Store::predict`] when the call uses SQL, and above READ COMMITTED.
+    /// Returns `None` if the record table or `account`
     /// was altered, because an added trigger, constraint or index would see the predicted response, which can be wrong.
     /// The read itself can use direct access, because the final response comes from the balance that the UPDATE
     /// returns.
@@ -46,7 +49,7 @@ impl Store<'_> {
         }
         match self.heap.peek_balance(account_id)? {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.balance_by_sql(account_id),
+            Direct::Declined => self.read_account(Action::Balance, account_id),
         }
     }
 
@@ -54,7 +57,7 @@ impl Store<'_> {
     pub fn balance(&self, account_id: i64) -> Result<Option<i64>> {
         match self.heap.balance(account_id) {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.balance_by_sql(account_id),
+            Direct::Declined => self.read_account(Action::Balance, account_id),
         }
     }
 
@@ -72,9 +75,43 @@ impl Store<'_> {
         }
     }
 
+    /// Does what the foreign key's trigger does for a new record in `table`: locks the account `FOR KEY SHARE`, or fails
+    /// with 23503 if it does not exist.
+    pub(super) fn check_foreign_key(&self, table: RecordTable, account_id: i64) -> Result<()> {
+        let exists = match self.heap.lock_account_key(account_id)? {
+            Direct::Done(exists) => exists,
+            Direct::Declined => self
+                .read_account(Action::LockAccountKey, account_id)?
+                .is_some(),
+        };
+        if !exists {
+            return Err(self.account_not_found(table, account_id));
+        }
+        Ok(())
+    }
+
+    /// Builds the error for an account that does not exist or that row security hides.
+    /// It imitates a foreign key violation.
+    pub fn account_not_found(&self, table: RecordTable, account_id: i64) -> Error {
+        let layout = layout::lookup(table);
+        let (table, constraint) = (layout.name, layout.account_key.unwrap_or_default());
+        let message = format!(
+        "insert or update on table \"{table}\" violates foreign key constraint \"{constraint}\""
+    );
+        let detail =
+            format!("Key (account_id)=({account_id}) is not present in table \"account\".");
+        let report = ErrorReport {
+            constraint: Some(constraint),
+            ..ErrorReport::new("23503", message).more_detail(&detail)
+        };
+        Error::Reported(Box::new(report)).in_table(&self.installation().schema, table)
+    }
+
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // Direct access to `account` is possible only if the table has no row security.
-        !self.heap.has_account() && self.has_row_security()
+        // Direct access to `account` is possible only if the table has no row security. Above READ COMMITTED, the answer
+        // must be cached at the same point of the call as with SQL.
+        let is_ruled_out = transaction::is_read_committed() && self.heap.has_account();
+        !is_ruled_out && self.has_row_security()
     }
 }

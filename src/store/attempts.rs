@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::pg::transaction;
 use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::{Direct, IndexLookup};
-use crate::store::{Deadline, NewRecord, Store, Wait};
+use crate::store::{access_path, Deadline, NewRecord, Store, Wait};
 
 /// Whose roles and application name a history entry shows.
 #[derive(Clone, Copy)]
@@ -19,6 +19,7 @@ impl<'a> Store<'a> {
     /// Reads a record including its attempt columns. Uses the same kind of snapshot as [`Store::find`].
     pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
         let Direct::Done(found) = self.heap.find_attempt(identity) else {
+            access_path::set_last(false);
             return self.find_attempt_by_sql(identity);
         };
         self.was_absent.set(matches!(found, IndexLookup::NoEntry));

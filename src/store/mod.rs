@@ -179,7 +179,7 @@ pub struct NewRecord<'r, 'a> {
     /// The initial result: pending, or the predicted result of the effect.
     pub result: &'r RecordResult<'a>,
     /// The account whose balance the call will update after this insert, if any. That update locks the account's row,
-    /// so a direct insert needs no foreign key trigger.
+    /// so at READ COMMITTED a direct insert can skip the foreign key check.
     pub updated_account: Option<i64>,
     /// Limits the wait for a concurrent insert of the same key.
     pub deadline: Deadline,

@@ -256,14 +256,15 @@ impl<'a> Store<'a> {
         changed.ok_or(Error::RecordMissing)
     }
 
-    pub(super) fn balance_by_sql(&self, account_id: i64) -> Result<Option<i64>> {
+    /// Runs a query on one account, and returns its balance.
+    pub(super) fn read_account(&self, action: Action, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.table {
             // Lock order: the record table, then `account`.
             locks::lock_for_reading(self.installation.record_table(table)?.oid);
         }
         let account = self.installation.account()?;
         locks::without_index_locks(account.oid, || {
-            self.on_account(Action::Balance, &[Value::Bigint(account_id)])
+            self.on_account(action, &[Value::Bigint(account_id)])
         })
     }
 

@@ -1,14 +1,14 @@
 //! Direct access to `account`: reads a balance without waiting for the row, and changes it with one update.
 
 use crate::balance::Direction;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::identity::RecordTable;
-use crate::pg::errors::ErrorReport;
 use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::heap::{row_version, Direct, HeapAccess};
+use crate::store::heap::xact_snapshot::concurrent;
+use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
@@ -16,14 +16,8 @@ use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 #[derive(Clone, Copy)]
 pub struct SeenAccount {
     account_id: i64,
-    pub tid: ItemPointerData,
+    tid: ItemPointerData,
     balance: i64,
-}
-
-/// The executor's error for a row that has changed since the transaction took its snapshot.
-pub fn concurrent_update() -> Error {
-    let message = "could not serialize access due to concurrent update";
-    Error::Reported(Box::new(ErrorReport::new("40001", message)))
 }
 
 impl HeapAccess<'_> {
@@ -47,9 +41,11 @@ impl HeapAccess<'_> {
             // SAFETY: the slot holds a row of this table.
             unsafe { self.seen_in(open, slot, account_id) }
         });
-        found
-            .row()
-            .map_or(Direct::Done(None), |seen| seen.map(Some))
+        match found.map(IndexLookup::row) {
+            Direct::Done(Some(seen)) => seen.map(Some),
+            Direct::Done(None) => Direct::Done(None),
+            Direct::Declined => Direct::Declined,
+        }
     }
 
     /// Reads the TID and the balance of a fetched account row. Declines if the balance is not a `bigint`, such as NULL.
@@ -89,8 +85,12 @@ impl HeapAccess<'_> {
             .map(|seen| seen.map(|seen| seen.balance))
     }
 
-    /// Locks a record table for writing, and keeps it open for the insert that follows.
+    /// Locks a record table for writing, and keeps it open for the insert that follows. Declines above READ COMMITTED,
+    /// where a call must not hold the index's lock while it waits for `account`.
     pub fn lock_for_writing(&self, table: RecordTable) -> Direct<()> {
+        if transaction::uses_xact_snapshot() {
+            return Direct::Declined;
+        }
         let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
@@ -123,14 +123,20 @@ impl HeapAccess<'_> {
         amount: i64,
         direction: Direction,
     ) -> Result<Direct<Option<i64>>> {
+        let uses_xact_snapshot = transaction::uses_xact_snapshot();
         // A direct update needs the TID of a visible row.
-        if !self.has_seen(account_id) {
+        if !uses_xact_snapshot && !self.has_seen(account_id) {
             return Ok(Direct::Declined);
         }
         transaction::prevent_if_read_only(c"UPDATE");
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
             return Ok(Direct::Declined);
         };
+        if uses_xact_snapshot {
+            // An UPDATE checks this even if the balance is insufficient.
+            // SAFETY: the table is open.
+            unsafe { pg_sys::CheckCmdReplicaIdentity(open.table(), pg_sys::CmdType::CMD_UPDATE) };
+        }
         let seen = match self.seen.take() {
             Some(seen) => Direct::Done(Some(seen)),
             None => self.fetch_account(&open, account_id),
@@ -158,11 +164,10 @@ impl HeapAccess<'_> {
                 unsafe { write::update(&open, &mut seen.tid, core::ptr::null_mut(), &new) };
             match update {
                 UpdateResult::Done => break Some(after),
-                UpdateResult::ConcurrentlyUpdated(_) | UpdateResult::Deleted
-                    if transaction::uses_xact_snapshot() =>
-                {
-                    return Err(concurrent_update());
+                UpdateResult::ConcurrentlyUpdated(_) if uses_xact_snapshot => {
+                    return Err(concurrent("update"))
                 }
+                UpdateResult::Deleted if uses_xact_snapshot => return Err(concurrent("delete")),
                 UpdateResult::ConcurrentlyUpdated(lock) => {
                     // SAFETY: the update of `seen.tid` has just returned `lock`, and the slot holds an account.
                     let latest = unsafe {
@@ -185,8 +190,8 @@ impl HeapAccess<'_> {
         Ok(Direct::Done(result))
     }
 
-    /// Whether this call accesses `account` directly.
+    /// Whether this call accesses `account` directly, and no table may have changed since the call began.
     pub fn has_account(&self) -> bool {
-        self.references_account && !self.must_use_sql.get()
+        self.references_account && !self.must_use_sql.get() && self.installation.is_current()
     }
 }

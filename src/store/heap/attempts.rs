@@ -1,13 +1,15 @@
 //! Direct access for attempts: their records, their history and the provider secret.
+//!
+//! Above READ COMMITTED, attempts use SQL, because they must also read with the latest snapshot.
 
 use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
 use crate::pg::{durability, random, transaction};
 use crate::record::{self, RecordResult};
 use crate::store::heap::eligibility::{pairs, TableState};
-use crate::store::heap::relation::{self, IndexLookup, OpenTable};
+use crate::store::heap::relation::{self, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::heap::{row_version, Direct, HeapAccess};
+use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
 use crate::store::installation::TableRef;
 use crate::store::NewRecord;
 use crate::value::{Row, Value};
@@ -21,7 +23,7 @@ impl<'a> HeapAccess<'a> {
     pub fn find_attempt(&self, identity: Identity<'a>) -> Direct<IndexLookup<Row<'a>>> {
         self.attempt.set(None);
         self.is_uncontended.set(false);
-        let Some(open) = self.open_record(TABLE, pg_sys::AccessShareLock) else {
+        let Some(open) = self.open_attempts(pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
         // SAFETY: the slot holds a row of this heap table, and the columns are this table's.
@@ -32,10 +34,10 @@ impl<'a> HeapAccess<'a> {
             row.push(Value::Bigint(durability::xmin(slot).into()));
             row
         });
-        if matches!(found, IndexLookup::NoEntry) {
+        if matches!(found, Direct::Done(IndexLookup::NoEntry)) {
             self.is_uncontended.set(true);
         }
-        Direct::Done(found)
+        found
     }
 
     /// Whether [`HeapAccess::find_attempt`] saw no sign of a concurrent writer. True at most once for each lookup.
@@ -51,19 +53,25 @@ impl<'a> HeapAccess<'a> {
         attempt: &[Value<'a>],
         was_absent: bool,
     ) -> Direct<Option<i64>> {
-        let Some(open) = self.open_record(TABLE, pg_sys::RowExclusiveLock) else {
+        let Some(open) = self.open_attempts(pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
         let created_at = transaction::clock();
         let mut row = open.columns.record_values(new, created_at);
         row.extend(pairs(&open.columns.attempt, attempt));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
-        let inserted = unsafe { self.insert_key(&open, &row, new.deadline, was_absent) };
-        inserted.map(|inserted| inserted.won.then_some(created_at))
+        let inserted = unsafe {
+            if new.deadline.is_finite() {
+                write::insert_nowait(&open, &row)
+            } else {
+                write::insert(&open, &row, was_absent)
+            }
+        };
+        Direct::Done(inserted.won.then_some(created_at))
     }
 
     /// Updates the row version that [`HeapAccess::find_attempt`] has read, which had this `xmin`. Returns false if that
-    /// version has been updated or deleted. Above READ COMMITTED it declines instead, so that SQL raises 40001.
+    /// version has been updated or deleted.
     pub fn change_attempt(
         &self,
         xmin: u32,
@@ -76,7 +84,7 @@ impl<'a> HeapAccess<'a> {
             .attempt
             .take()
             .filter(|_| self.installation.is_current());
-        let open = tid.and_then(|_| self.open_record(TABLE, pg_sys::RowExclusiveLock));
+        let open = tid.and_then(|_| self.open_attempts(pg_sys::RowExclusiveLock));
         let Some((tid, open)) = tid.zip(open) else {
             return Direct::Declined;
         };
@@ -92,18 +100,15 @@ impl<'a> HeapAccess<'a> {
         };
         // SAFETY: `find_attempt` read `tid` from this table and kept its lock. A rewrite was ruled out above.
         let updated = unsafe { row_version::fetch_version(&open, &tid, update) };
-        match updated {
-            Some(true) => Direct::Done(true),
-            _ if transaction::uses_xact_snapshot() => Direct::Declined,
-            _ => Direct::Done(false),
-        }
+        Direct::Done(updated.unwrap_or(false))
     }
 
     /// Whether a key has a history entry.
     pub fn has_history(&self, identity: Identity<'a>) -> Result<Direct<bool>> {
         let open = self.open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock);
         Ok(open.map_or(Direct::Declined, |open| {
-            Direct::Done(open.lookup(identity.key().values(), |_| ()).row().is_some())
+            let found = open.lookup(identity.key().values(), |_| ());
+            found.map(|found| found.row().is_some())
         }))
     }
 
@@ -123,26 +128,29 @@ impl<'a> HeapAccess<'a> {
 
     /// Reads the provider secret. Declines if it has yet to be created.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
-        // The transaction's snapshot could still see a secret that has been replaced.
-        if transaction::uses_xact_snapshot() {
+        let open = self.open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock);
+        // SAFETY: the slot holds a row of this table.
+        let found =
+            open.map(|open| open.lookup(&[], |slot| unsafe { open.read(self.memory, slot) }));
+        let Some(Direct::Done(IndexLookup::Row(row))) = found else {
             return Ok(Direct::Declined);
-        }
-        let row = self
-            .open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock)
-            .and_then(|open| {
-                // SAFETY: the slot holds a row of this table.
-                open.lookup(&[], |slot| unsafe { open.read(self.memory, slot) })
-                    .row()
-            });
-        Ok(match row.as_deref() {
-            Some([Value::Uuid(secret)]) => Direct::Done(**secret),
+        };
+        Ok(match row[..] {
+            [Value::Uuid(secret)] => Direct::Done(*secret),
             _ => Direct::Declined,
         })
     }
 
+    fn open_attempts(&self, lock: u32) -> Option<OpenTable<'_>> {
+        if transaction::uses_xact_snapshot() {
+            return None;
+        }
+        self.open_record(TABLE, lock)
+    }
+
     /// Opens the attempt history or provider secret table, if this call uses direct access and the table is eligible.
     fn open_auxiliary(&self, table: TableRef, lock: u32) -> Option<OpenTable<'_>> {
-        if self.must_use_sql.get() {
+        if self.must_use_sql.get() || transaction::uses_xact_snapshot() {
             return None;
         }
         let TableState::AsInstalled(columns) = self.states.auxiliary(table) else {

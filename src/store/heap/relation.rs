@@ -1,8 +1,6 @@
-//! Opens a table with its primary key index, and looks up rows.
+//! Opens a table with its primary key index, and reads the columns of its rows.
 
-use crate::identity::KeyValues;
 use crate::pg::memory::{allocator, Memory};
-use crate::pg::probe::ScanKeys;
 use crate::pg::{compat, unguarded};
 use crate::store::heap::eligibility::ColumnNumbers;
 use crate::value::{ColumnType, Row, Value};
@@ -85,8 +83,9 @@ impl Pair {
 }
 
 impl Handle {
-    pub fn table(&self) -> pg_sys::Relation {
-        self.pair.table
+    /// Closes the table, and releases the lock on its index even if the table was opened for writing.
+    pub fn close_and_unlock_index(mut self) {
+        self.lock = pg_sys::AccessShareLock;
     }
 
     /// Locks and opens a table with its primary key index. `stored` is a handle of the same table from an earlier step
@@ -160,110 +159,13 @@ pub struct OpenTable<'s> {
     pub(super) columns: &'s ColumnNumbers,
 }
 
-/// The result of an index lookup.
-pub enum IndexLookup<T> {
-    Row(T),
-    /// The index has an entry, but no row version is visible.
-    NotVisible,
-    /// The index has no entry for the key.
-    NoEntry,
-}
-
-impl<T> IndexLookup<T> {
-    pub fn row(self) -> Option<T> {
-        match self {
-            IndexLookup::Row(row) => Some(row),
-            IndexLookup::NotVisible | IndexLookup::NoEntry => None,
-        }
-    }
-}
-
 impl OpenTable<'_> {
     pub fn table(&self) -> pg_sys::Relation {
-        self.handle.table()
+        self.handle.pair.table
     }
 
     pub fn index(&self) -> pg_sys::Relation {
         self.handle.pair.index
-    }
-
-    /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
-    /// get. Passes the first visible row to `read`.
-    pub fn lookup<T>(
-        &self,
-        key: &[Value<'_>],
-        read: impl FnOnce(*mut pg_sys::TupleTableSlot) -> T,
-    ) -> IndexLookup<T> {
-        let Pair { table, index } = self.handle.pair;
-        // SAFETY: the snapshot stays active until the scan and the slot are freed, and the slot pins its page while
-        // `read` runs. The keys are in the order of the index columns. The guarded closures own nothing that needs
-        // dropping; after an error, the abort of the (sub)transaction frees the resources.
-        unsafe {
-            let (slot, found) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                // Advance the command counter, so that the snapshot sees earlier writes of the same statement.
-                unguarded::CommandCounterIncrement();
-                unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
-                let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
-                let found = first_visible(scan, slot);
-                unguarded::index_endscan(scan);
-                (slot, found)
-            });
-            let result = match found {
-                IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
-                IndexLookup::NotVisible => IndexLookup::NotVisible,
-                IndexLookup::NoEntry => IndexLookup::NoEntry,
-            };
-            pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                unguarded::ExecDropSingleTupleTableSlot(slot);
-                unguarded::PopActiveSnapshot();
-            });
-            result
-        }
-    }
-
-    /// Like [`Self::lookup`] for several keys, with one snapshot and one scan.
-    pub fn lookup_many<T>(
-        &self,
-        keys: &[KeyValues<'_>],
-        read: impl Fn(*mut pg_sys::TupleTableSlot) -> T,
-    ) -> Vec<IndexLookup<T>> {
-        let Pair { table, index } = self.handle.pair;
-        let Some(first) = keys.first() else {
-            return vec![];
-        };
-        // SAFETY: the snapshot stays active until the scan and the slot are freed, and each row is read before the next
-        // rescan. The guarded closures own nothing that needs dropping; after an error, the abort frees the resources.
-        unsafe {
-            let (slot, scan, mut scan_keys) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                unguarded::CommandCounterIncrement();
-                unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
-                let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
-                let mut keys = ScanKeys::new(first.values());
-                let scan = keys.begin(table, index, unguarded::GetActiveSnapshot());
-                (slot, scan, keys)
-            });
-            let fetch = |key: &KeyValues<'_>| {
-                pg_sys::check_for_interrupts!();
-                scan_keys.set(key.values());
-                let found = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                    scan_keys.rescan(scan);
-                    first_visible(scan, slot)
-                });
-                match found {
-                    IndexLookup::Row(()) => IndexLookup::Row(read(slot)),
-                    IndexLookup::NotVisible => IndexLookup::NotVisible,
-                    IndexLookup::NoEntry => IndexLookup::NoEntry,
-                }
-            };
-            let result = allocator::collect(keys.iter().map(fetch));
-            pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                unguarded::index_endscan(scan);
-                unguarded::ExecDropSingleTupleTableSlot(slot);
-                unguarded::PopActiveSnapshot();
-            });
-            result
-        }
     }
 
     /// Copies a fetched row's lookup columns (`ColumnNumbers::read`) into `memory`.
@@ -350,29 +252,6 @@ pub unsafe fn has_xmax(slot: *mut pg_sys::TupleTableSlot) -> bool {
         let header = (*(*slot.cast::<pg_sys::HeapTupleTableSlot>()).tuple).t_data;
         (&raw const (*header).t_choice.t_heap.t_xmax).read_volatile()
             != pg_sys::InvalidTransactionId
-    }
-}
-
-/// Stores the first visible row of an index scan in the slot.
-///
-/// # Safety
-/// Called inside `pg_guard_ffi_boundary`. The scan has just started, and the slot belongs to its table.
-unsafe fn first_visible(
-    scan: pg_sys::IndexScanDesc,
-    slot: *mut pg_sys::TupleTableSlot,
-) -> IndexLookup<()> {
-    let forward = pg_sys::ScanDirection::ForwardScanDirection;
-    // SAFETY: the caller guarantees an error boundary, a newly started scan, and a slot of the scanned table.
-    unsafe {
-        if unguarded::index_getnext_tid(scan, forward).is_null() {
-            IndexLookup::NoEntry
-        } else if unguarded::index_fetch_heap(scan, slot)
-            || unguarded::index_getnext_slot(scan, forward, slot)
-        {
-            IndexLookup::Row(())
-        } else {
-            IndexLookup::NotVisible
-        }
     }
 }
 

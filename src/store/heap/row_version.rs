@@ -1,7 +1,7 @@
 //! Fetches and locks row versions by TID.
 
 use crate::pg::unguarded;
-use crate::store::heap::relation::{Handle, OpenTable};
+use crate::store::heap::relation::OpenTable;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
 /// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
@@ -26,11 +26,11 @@ pub unsafe fn lock_latest<T>(
 ///
 /// # Safety
 /// `tid` points to a row of this table.
-pub unsafe fn lock_for_key_share(handle: &Handle, tid: &ItemPointerData) -> bool {
+pub unsafe fn lock_for_key_share(open: &OpenTable<'_>, tid: &ItemPointerData) -> bool {
     let mode = pg_sys::LockTupleMode::LockTupleKeyShare;
     let flags = pg_sys::TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;
     // SAFETY: the caller guarantees a row at `tid`.
-    unsafe { lock(handle.table(), tid, mode, flags, |_| ()) }.is_some()
+    unsafe { lock(open.table(), tid, mode, flags, |_| ()) }.is_some()
 }
 
 /// Calls `table_tuple_lock`, and passes the locked row to `read`. Returns `None` if no row was locked.

@@ -8,6 +8,13 @@ pub const BALANCE: Constant = (
     &[Bigint],
 );
 
+/// The query of a foreign key's check, which also stops at the first row.
+pub const LOCK_KEY: Constant = (
+    "SELECT balance FROM {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1
+      LIMIT 1 FOR KEY SHARE",
+    &[Bigint],
+);
+
 /// Returns no row if the account is missing or its balance is insufficient.
 pub const DEBIT: Constant = (
     "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.-) $2

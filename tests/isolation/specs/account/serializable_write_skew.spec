@@ -29,6 +29,9 @@ step a_credit_other { SELECT consume_once('s', '00000000-0000-0000-0000-00000000
 step a_find { SELECT state FROM find_request('s', 'test:v1', 'a'); }
 step a_reserve_other { SELECT state FROM reserve_request('s', 'test:v1', 'b', '1'); SELECT state FROM complete_request('1'); }
 step a_attempt_other { SELECT state FROM begin_attempt('s', 'test:v1', 'b', '1'); }
+step a_snapshot { SELECT; }
+step a_replay { SELECT replayed FROM debit_request(1, 'k', 100); }
+step a_write_other { UPDATE account SET balance = 7 WHERE account_id = 2; }
 step a_commit { COMMIT; }
 
 session two
@@ -40,7 +43,23 @@ step b_refused { CALL refused_debit(2); }
 step b_credit_other { SELECT consume_once('s', '00000000-0000-0000-0000-000000000002', 1, 100); }
 step b_find { SELECT state FROM find_request('s', 'test:v1', 'b'); }
 step b_reserve_other { SELECT state FROM reserve_request('s', 'test:v1', 'a', '1'); SELECT state FROM complete_request('1'); }
+step b_read { SELECT balance FROM account WHERE account_id = 2; }
+step b_debit_again { SELECT replayed FROM debit_request(1, 'k', 100); }
+step b_abandon { SELECT state FROM abandon_request('1', 'debit:v1', 'k'); }
+step b_rollback { ROLLBACK; }
 step b_commit { COMMIT; }
+
+session three
+step t_debit { UPDATE account SET balance = 200 WHERE account_id = 1; SELECT debit_once(1, 'k', 100); }
+step t_purge { DELETE FROM request_result; }
+step t_run
+{
+    BEGIN ISOLATION LEVEL SERIALIZABLE;
+    SELECT state FROM run_sql_once('s', 'test:v1', 'a', '1', 'SELECT 1');
+    COMMIT;
+}
+step t_reindex { BEGIN; REINDEX TABLE account; }
+step t_commit { COMMIT; }
 
 # Each transaction reads what the other one's debit changes.
 permutation a_sum b_sum a_debit b_debit a_commit b_commit
@@ -50,5 +69,10 @@ permutation a_refused b_refused a_credit_other b_credit_other a_commit b_commit
 # Each inserts the key that the other has found absent.
 permutation a_find b_find a_reserve_other b_reserve_other a_commit b_commit
 permutation a_find b_find a_attempt_other b_reserve_other a_commit b_commit
+# One replays a record that was purged at READ COMMITTED, and that the other has inserted again.
+permutation t_debit a_snapshot t_purge b_read b_debit_again a_replay a_write_other b_commit a_commit
 # Debits of different accounts both commit.
 permutation a_debit b_debit a_commit b_commit
+# The key is taken between the debit's lookup and its insert. An insert that lost would add a second dependency, and
+# the debit would fail.
+permutation a_find t_run t_reindex a_debit b_abandon t_commit b_rollback a_commit

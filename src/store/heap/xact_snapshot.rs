@@ -1,0 +1,94 @@
+//! Inserts a record above READ COMMITTED, with the steps of an INSERT and of its foreign key's trigger.
+//!
+//! The update of the balance cannot replace the foreign key's lock there. Without that lock, a call would queue behind
+//! other waiters for the row, which can deadlock, and an insufficient debit would miss a concurrent top-up.
+
+use crate::error::{Error, Result};
+use crate::pg::errors::ErrorReport;
+use crate::store::heap::relation::OpenTable;
+use crate::store::heap::{row_version, write, Direct, HeapAccess, IndexLookup};
+use crate::store::{late_commit, NewRecord};
+use crate::value::Value;
+use pgrx::pg_sys;
+
+/// The executor's error for a row that another transaction has changed since the snapshot. `change` is "update" or
+/// "delete".
+pub fn concurrent(change: &str) -> Error {
+    let message = format!("could not serialize access due to concurrent {change}");
+    Error::Reported(Box::new(ErrorReport::new("40001", message)))
+}
+
+/// A record that [`HeapAccess::insert_new_key`] has inserted.
+pub struct InsertedRecord {
+    pub created_at: i64,
+    /// Whether an INSERT would have fired the foreign key's trigger, which the caller must then stand in for.
+    pub needs_key_check: bool,
+}
+
+impl<'a> HeapAccess<'a> {
+    /// Inserts a record without waiting for its key. Declines if the key is taken.
+    pub fn insert_new_key(&self, new: &NewRecord<'_, 'a>) -> Direct<InsertedRecord> {
+        let Some(open) = self.open_record(new.identity.table(), pg_sys::RowExclusiveLock) else {
+            return Direct::Declined;
+        };
+        let created_at = late_commit::now();
+        let row = open.columns.record_values(new, created_at);
+        // SAFETY: the table is locked for writing, and `record_values` built the row for it.
+        let is_inserted = unsafe { write::insert_nowait(&open, &row) }.won;
+        // In an unaltered table, the only trigger on INSERT is that of the foreign key.
+        let needs_key_check = open.has_enabled_insert_trigger();
+        // An INSERT releases its locks on the index, so that ALTER INDEX does not wait for the transaction.
+        // SAFETY: the index is open, and the insert has locked it once in this mode.
+        unsafe {
+            pg_sys::UnlockRelationOid((*open.index()).rd_id, pg_sys::RowExclusiveLock as i32)
+        };
+        open.handle.close_and_unlock_index();
+        if !is_inserted {
+            return Direct::Declined;
+        }
+        Direct::Done(InsertedRecord {
+            created_at,
+            needs_key_check,
+        })
+    }
+
+    /// Locks an account `FOR KEY SHARE`, and returns whether it exists. Fails with 40001 if a transaction that the
+    /// snapshot cannot see has deleted the row, changed its ID, or updated it under `FOR UPDATE`.
+    pub fn lock_account_key(&self, account_id: i64) -> Result<Direct<bool>> {
+        let Some(open) = self.open_account(pg_sys::RowShareLock) else {
+            return Ok(Direct::Declined);
+        };
+        // SAFETY: the slot holds a row of this table, and pins its page.
+        let locked = open.lookup(&[Value::Bigint(account_id)], |slot| unsafe {
+            row_version::lock_for_key_share(&open, &(*slot).tts_tid)
+        });
+        match locked.map(IndexLookup::row) {
+            Direct::Done(Some(false)) => Err(concurrent("update")),
+            locked => Ok(locked.map(|row| row.is_some())),
+        }
+    }
+}
+
+impl OpenTable<'_> {
+    /// Whether an INSERT would fire a trigger, given `session_replication_role` and `DISABLE TRIGGER`.
+    fn has_enabled_insert_trigger(&self) -> bool {
+        // SAFETY: the table is open, and `trigdesc` is null or has `numtriggers` elements. No catalog lookup, which
+        // could rebuild it, happens meanwhile.
+        unsafe {
+            let Some(description) = (*self.table()).trigdesc.as_ref() else {
+                return false;
+            };
+            let in_this_role = match pg_sys::SessionReplicationRole as u32 {
+                pg_sys::SESSION_REPLICATION_ROLE_REPLICA => pg_sys::TRIGGER_FIRES_ON_REPLICA,
+                _ => pg_sys::TRIGGER_FIRES_ON_ORIGIN,
+            };
+            let count = description.numtriggers as usize;
+            let triggers = core::slice::from_raw_parts(description.triggers, count);
+            triggers.iter().any(|trigger| {
+                trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_INSERT != 0
+                    && [in_this_role, pg_sys::TRIGGER_FIRES_ALWAYS]
+                        .contains(&(trigger.tgenabled as u8))
+            })
+        }
+    }
+}

@@ -1,0 +1,72 @@
+# Above READ COMMITTED, direct access takes no lock that SQL would not take, and finds the same rows.
+
+setup
+{
+    INSERT INTO account VALUES (1, 100), (2, 100);
+    SELECT debit_once(1, 'old', 5);
+}
+teardown
+{
+    ALTER TABLE request_result ENABLE TRIGGER ALL;
+    DROP PUBLICATION IF EXISTS accounts;
+    ALTER TABLE account REPLICA IDENTITY DEFAULT;
+    DELETE FROM request_result;
+    DELETE FROM processed_message;
+    DELETE FROM account;
+}
+
+session caller
+setup { SET deadlock_timeout = '10 ms'; SET idempotency.wait_timeout = '1h'; }
+step c_begin { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT; }
+step c_replica { SET LOCAL session_replication_role = replica; }
+step c_replay { SELECT debit_once(1, 'old', 5); }
+step c_renamed { SELECT debit_once(1, 'renamed', 5); }
+step c_other_key { SELECT debit_once(1, 'other', 5); }
+step c_debit { SELECT debit_once(2, 'new', 5); }
+step c_insufficient { SELECT debit_once(2, 'new', 150); }
+step c_credit { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5); }
+step c_insert { INSERT INTO account VALUES (2, 50); }
+step c_commit { COMMIT; }
+
+session other
+setup { SET client_min_messages = error; }
+step o_begin { BEGIN; }
+step o_invalidate { ALTER TABLE account ALTER balance SET STATISTICS -1; }
+step o_lock_table { LOCK TABLE account; }
+step o_disable { ALTER TABLE request_result DISABLE TRIGGER ALL; }
+step o_for_update { SELECT FROM account FOR UPDATE; }
+step o_debit { SELECT debit_once(2, 'new', 5); }
+step o_credit { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5); }
+step o_reindex_records { REINDEX TABLE request_result; }
+step o_reindex_account { REINDEX TABLE account; }
+step o_lock_index { ALTER INDEX request_result_pkey SET TABLESPACE pg_default; }
+step o_delete { DELETE FROM account WHERE account_id = 2; }
+step o_rebuild_key
+{
+    ALTER TABLE request_result DROP CONSTRAINT request_result_pkey;
+    UPDATE request_result SET request_key = 'renamed';
+    ALTER TABLE request_result ADD PRIMARY KEY (account_id, operation, request_key);
+}
+step o_publish { ALTER TABLE account REPLICA IDENTITY NOTHING; CREATE PUBLICATION accounts FOR TABLE account; }
+step o_commit { COMMIT; }
+
+# A replay does not wait for account, even if the session has yet to read the table's definition.
+permutation o_invalidate o_begin o_lock_table c_begin c_replay c_commit o_commit
+# If the foreign key's trigger does not fire, an insufficient debit does not wait for the row.
+permutation o_begin o_for_update c_begin c_replica c_insufficient c_commit o_commit
+permutation o_disable o_begin o_for_update c_begin c_insufficient c_commit o_commit
+
+# A call holds no lock on the records' index while it waits for the key or for account, nor after its insert.
+permutation o_begin o_debit c_begin c_debit o_reindex_records o_commit c_commit
+permutation c_begin c_replay c_commit o_begin o_lock_table c_begin c_debit o_lock_index o_commit c_commit
+permutation c_begin c_other_key c_commit c_begin c_debit o_lock_index c_commit
+# A credit whose key is taken fails without reading the account.
+permutation c_begin o_credit o_begin o_reindex_account c_credit c_commit o_commit
+
+# The snapshot sees both a deleted account and its replacement. Even an insufficient debit notices the deletion.
+permutation c_begin o_delete c_insert c_insufficient c_commit
+permutation c_begin o_delete c_replica c_debit c_commit
+# An index that was built after the snapshot has the old row under its new key.
+permutation c_begin o_rebuild_key c_replay c_renamed c_commit
+# The UPDATE is rejected before it looks at the balance.
+permutation o_publish c_begin c_insufficient c_commit
