@@ -96,8 +96,8 @@ impl Store<'_> {
         let layout = layout::lookup(table);
         let (table, constraint) = (layout.name, layout.account_key.unwrap_or_default());
         let message = format!(
-        "insert or update on table \"{table}\" violates foreign key constraint \"{constraint}\""
-    );
+            "insert or update on table \"{table}\" violates foreign key constraint \"{constraint}\""
+        );
         let detail =
             format!("Key (account_id)=({account_id}) is not present in table \"account\".");
         let report = ErrorReport {

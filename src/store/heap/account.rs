@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::identity::RecordTable;
 use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
+use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
 use crate::store::heap::xact_snapshot::concurrent;
@@ -27,7 +28,7 @@ impl HeapAccess<'_> {
         let Some(open) = self.open_account(pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
-        let seen = self.fetch_account(&open, account_id);
+        let seen = self.fetch_account(&open, account_id, Scan::ToEnd);
         self.account.set(Some(open.handle));
         self.seen.set(match seen {
             Direct::Done(seen) => seen,
@@ -36,8 +37,13 @@ impl HeapAccess<'_> {
         seen
     }
 
-    fn fetch_account(&self, open: &OpenTable<'_>, account_id: i64) -> Direct<Option<SeenAccount>> {
-        let found = open.lookup(&[Value::Bigint(account_id)], |slot| {
+    fn fetch_account(
+        &self,
+        open: &OpenTable<'_>,
+        account_id: i64,
+        extent: Scan,
+    ) -> Direct<Option<SeenAccount>> {
+        let found = open.lookup(&[Value::Bigint(account_id)], extent, |slot| {
             // SAFETY: the slot holds a row of this table.
             unsafe { self.seen_in(open, slot, account_id) }
         });
@@ -107,7 +113,7 @@ impl HeapAccess<'_> {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
                 let seen = handle.map_or(Direct::Done(None), |handle| {
-                    self.fetch_account(&OpenTable { handle, columns }, account_id)
+                    self.fetch_account(&OpenTable { handle, columns }, account_id, Scan::ToFirstRow)
                 });
                 seen.map(|seen| seen.map(|seen| seen.balance))
             }
@@ -139,7 +145,7 @@ impl HeapAccess<'_> {
         }
         let seen = match self.seen.take() {
             Some(seen) => Direct::Done(Some(seen)),
-            None => self.fetch_account(&open, account_id),
+            None => self.fetch_account(&open, account_id, Scan::ToFirstRow),
         };
         let mut seen = match seen {
             Direct::Done(Some(seen)) => seen,
@@ -190,8 +196,8 @@ impl HeapAccess<'_> {
         Ok(Direct::Done(result))
     }
 
-    /// Whether this call accesses `account` directly, and no table may have changed since the call began.
+    /// Whether this call accesses `account` directly.
     pub fn has_account(&self) -> bool {
-        self.references_account && !self.must_use_sql.get() && self.installation.is_current()
+        self.references_account && !self.must_use_sql.get()
     }
 }

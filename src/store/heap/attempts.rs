@@ -7,6 +7,7 @@ use crate::identity::{Identity, RecordTable};
 use crate::pg::{durability, random, transaction};
 use crate::record::{self, RecordResult};
 use crate::store::heap::eligibility::{pairs, TableState};
+use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{self, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
 use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
@@ -27,7 +28,7 @@ impl<'a> HeapAccess<'a> {
             return Direct::Declined;
         };
         // SAFETY: the slot holds a row of this heap table, and the columns are this table's.
-        let found = open.lookup(identity.key().values(), |slot| unsafe {
+        let found = open.lookup(identity.key().values(), Scan::ToFirstRow, |slot| unsafe {
             self.attempt.set(Some((*slot).tts_tid));
             self.is_uncontended.set(!relation::has_xmax(slot));
             let mut row = relation::read(self.memory, slot, &open.columns.read_attempt);
@@ -107,7 +108,7 @@ impl<'a> HeapAccess<'a> {
     pub fn has_history(&self, identity: Identity<'a>) -> Result<Direct<bool>> {
         let open = self.open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock);
         Ok(open.map_or(Direct::Declined, |open| {
-            let found = open.lookup(identity.key().values(), |_| ());
+            let found = open.lookup(identity.key().values(), Scan::ToFirstRow, |_| ());
             found.map(|found| found.row().is_some())
         }))
     }
@@ -130,8 +131,11 @@ impl<'a> HeapAccess<'a> {
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
         let open = self.open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock);
         // SAFETY: the slot holds a row of this table.
-        let found =
-            open.map(|open| open.lookup(&[], |slot| unsafe { open.read(self.memory, slot) }));
+        let found = open.map(|open| {
+            open.lookup(&[], Scan::ToFirstRow, |slot| unsafe {
+                open.read(self.memory, slot)
+            })
+        });
         let Some(Direct::Done(IndexLookup::Row(row))) = found else {
             return Ok(Direct::Declined);
         };

@@ -18,6 +18,16 @@ pub enum IndexLookup<T> {
     NoEntry,
 }
 
+/// How far a lookup scans above READ COMMITTED. At SERIALIZABLE, reading a newer row version adds a dependency on its
+/// writer, so a lookup must read as far as the statement that it replaces, and no further.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scan {
+    /// Like an UPDATE or a row lock, which fails at the first row if that has a newer version.
+    ToFirstRow,
+    /// Like a SELECT. The lookup declines if it finds a second row.
+    ToEnd,
+}
+
 impl<T> IndexLookup<T> {
     fn map<U>(self, convert: impl FnOnce(T) -> U) -> IndexLookup<U> {
         match self {
@@ -37,10 +47,11 @@ impl<T> IndexLookup<T> {
 
 impl OpenTable<'_> {
     /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
-    /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if a statement might find another.
+    /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if the index is too new.
     pub fn lookup<T>(
         &self,
         key: &[Value<'_>],
+        extent: Scan,
         read: impl FnOnce(*mut pg_sys::TupleTableSlot) -> T,
     ) -> Direct<IndexLookup<T>> {
         let (table, index) = (self.table(), self.index());
@@ -60,6 +71,7 @@ impl OpenTable<'_> {
                 let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
                 let is_ambiguous = uses_xact_snapshot
+                    && extent == Scan::ToEnd
                     && matches!(found, IndexLookup::Row(()))
                     && has_another_row(scan);
                 unguarded::index_endscan(scan);
@@ -154,8 +166,8 @@ unsafe fn first_visible(
     }
 }
 
-/// Continues a scan after its first visible row, as a statement would, so that SERIALIZABLE notices the writers of newer
-/// rows. A second row is visible if this transaction has inserted a key that another has deleted since the snapshot.
+/// Continues a scan after its first visible row, and returns whether it finds a second one. That happens if this
+/// transaction has inserted a key that another has deleted since the snapshot.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The scan uses an MVCC snapshot, and has just returned a row.

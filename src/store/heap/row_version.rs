@@ -25,12 +25,17 @@ pub unsafe fn lock_latest<T>(
 /// conflicts with that lock.
 ///
 /// # Safety
-/// `tid` points to a row of this table.
-pub unsafe fn lock_for_key_share(open: &OpenTable<'_>, tid: &ItemPointerData) -> bool {
+/// The table is locked, and `tid` points to one of its rows.
+pub unsafe fn lock_for_key_share(table: pg_sys::Oid, tid: &ItemPointerData) -> bool {
     let mode = pg_sys::LockTupleMode::LockTupleKeyShare;
     let flags = pg_sys::TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;
-    // SAFETY: the caller guarantees a row at `tid`.
-    unsafe { lock(open.table(), tid, mode, flags, |_| ()) }.is_some()
+    // SAFETY: the caller guarantees the lock, and a row at `tid`. After an error, the abort closes the table.
+    unsafe {
+        let table = pg_sys::relation_open(table, pg_sys::NoLock as i32);
+        let is_locked = lock(table, tid, mode, flags, |_| ()).is_some();
+        pg_sys::relation_close(table, pg_sys::NoLock as i32);
+        is_locked
+    }
 }
 
 /// Calls `table_tuple_lock`, and passes the locked row to `read`. Returns `None` if no row was locked.

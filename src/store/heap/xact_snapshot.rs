@@ -5,6 +5,7 @@
 
 use crate::error::{Error, Result};
 use crate::pg::errors::ErrorReport;
+use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::OpenTable;
 use crate::store::heap::{row_version, write, Direct, HeapAccess, IndexLookup};
 use crate::store::{late_commit, NewRecord};
@@ -58,14 +59,21 @@ impl<'a> HeapAccess<'a> {
         let Some(open) = self.open_account(pg_sys::RowShareLock) else {
             return Ok(Direct::Declined);
         };
-        // SAFETY: the slot holds a row of this table, and pins its page.
-        let locked = open.lookup(&[Value::Bigint(account_id)], |slot| unsafe {
-            row_version::lock_for_key_share(&open, &(*slot).tts_tid)
-        });
-        match locked.map(IndexLookup::row) {
-            Direct::Done(Some(false)) => Err(concurrent("update")),
-            locked => Ok(locked.map(|row| row.is_some())),
+        // SAFETY: the slot holds a row.
+        let read_tid = |slot: *mut pg_sys::TupleTableSlot| unsafe { (*slot).tts_tid };
+        let found = open.lookup(&[Value::Bigint(account_id)], Scan::ToFirstRow, read_tid);
+        // Release the index's lock before waiting for the row, whose holder may run REINDEX.
+        drop(open);
+        let tid = match found {
+            Direct::Done(IndexLookup::Row(tid)) => tid,
+            found => return Ok(found.map(|_| false)),
+        };
+        let account = self.installation.account()?.oid;
+        // SAFETY: the table stays locked, and the transaction's snapshot keeps the row at its TID.
+        if !unsafe { row_version::lock_for_key_share(account, &tid) } {
+            return Err(concurrent("update"));
         }
+        Ok(Direct::Done(true))
     }
 }
 

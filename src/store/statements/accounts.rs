@@ -10,7 +10,7 @@ pub const BALANCE: Constant = (
 
 /// The query of a foreign key's check, which also stops at the first row.
 pub const LOCK_KEY: Constant = (
-    "SELECT balance FROM {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1
+    "SELECT balance FROM ONLY {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1
       LIMIT 1 FOR KEY SHARE",
     &[Bigint],
 );

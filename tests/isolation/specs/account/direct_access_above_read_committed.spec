@@ -4,20 +4,23 @@ setup
 {
     INSERT INTO account VALUES (1, 100), (2, 100);
     SELECT debit_once(1, 'old', 5);
+    CREATE TABLE child (LIKE account INCLUDING ALL);
+    INSERT INTO child VALUES (9, 100);
 }
 teardown
 {
     ALTER TABLE request_result ENABLE TRIGGER ALL;
+    DROP TABLE child;
     DROP PUBLICATION IF EXISTS accounts;
     ALTER TABLE account REPLICA IDENTITY DEFAULT;
-    DELETE FROM request_result;
-    DELETE FROM processed_message;
-    DELETE FROM account;
+    -- A key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE account, request_result, processed_message;
 }
 
 session caller
 setup { SET deadlock_timeout = '10 ms'; SET idempotency.wait_timeout = '1h'; }
 step c_begin { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT; }
+step c_direct { SET LOCAL idempotency.table_access = auto; }
 step c_replica { SET LOCAL session_replication_role = replica; }
 step c_replay { SELECT debit_once(1, 'old', 5); }
 step c_renamed { SELECT debit_once(1, 'renamed', 5); }
@@ -25,6 +28,7 @@ step c_other_key { SELECT debit_once(1, 'other', 5); }
 step c_debit { SELECT debit_once(2, 'new', 5); }
 step c_insufficient { SELECT debit_once(2, 'new', 150); }
 step c_credit { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5); }
+step c_credit_child { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 9, 5); }
 step c_insert { INSERT INTO account VALUES (2, 50); }
 step c_commit { COMMIT; }
 
@@ -47,6 +51,7 @@ step o_rebuild_key
     UPDATE request_result SET request_key = 'renamed';
     ALTER TABLE request_result ADD PRIMARY KEY (account_id, operation, request_key);
 }
+step o_inherit { LOCK TABLE account IN EXCLUSIVE MODE; ALTER TABLE child INHERIT account; }
 step o_publish { ALTER TABLE account REPLICA IDENTITY NOTHING; CREATE PUBLICATION accounts FOR TABLE account; }
 step o_commit { COMMIT; }
 
@@ -60,6 +65,8 @@ permutation o_disable o_begin o_for_update c_begin c_insufficient c_commit o_com
 permutation o_begin o_debit c_begin c_debit o_reindex_records o_commit c_commit
 permutation c_begin c_replay c_commit o_begin o_lock_table c_begin c_debit o_lock_index o_commit c_commit
 permutation c_begin c_other_key c_commit c_begin c_debit o_lock_index c_commit
+# Nor does it hold account's index while it waits for the row. With SQL, that depends on the foreign key's plan.
+permutation o_begin o_for_update c_begin c_direct c_debit o_reindex_account o_commit c_commit
 # A credit whose key is taken fails without reading the account.
 permutation c_begin o_credit o_begin o_reindex_account c_credit c_commit o_commit
 
@@ -70,3 +77,6 @@ permutation c_begin o_delete c_replica c_debit c_commit
 permutation c_begin o_rebuild_key c_replay c_renamed c_commit
 # The UPDATE is rejected before it looks at the balance.
 permutation o_publish c_begin c_insufficient c_commit
+# The foreign key's check ignores a child table that is added while the call waits. This comes last, because the
+# table then stays on SQL.
+permutation o_begin o_inherit c_begin c_credit_child o_commit c_commit

@@ -9,9 +9,8 @@ setup
 teardown
 {
     DROP FUNCTION nothing CASCADE;
-    DELETE FROM request_result;
-    DELETE FROM processed_message;
-    DELETE FROM account;
+    -- A key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE account, request_result, processed_message;
 }
 
 session caller

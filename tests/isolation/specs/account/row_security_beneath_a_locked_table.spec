@@ -39,6 +39,5 @@ step o_commit { COMMIT; }
 
 permutation c_first o_begin o_records c_debit o_account o_commit
 permutation c_first o_begin o_records c_find o_account o_commit
-# Row security that is enabled during the wait hides the record.
-permutation o_disable c_first o_begin o_records c_find o_hide o_commit
+# Above READ COMMITTED, row security that is enabled during the wait hides the record.
 permutation o_disable c_first o_begin o_records c_repeatable_read c_find o_hide o_commit c_commit

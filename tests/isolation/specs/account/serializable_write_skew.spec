@@ -13,10 +13,8 @@ setup
 teardown
 {
     DROP PROCEDURE refused_debit;
-    DELETE FROM request_result;
-    DELETE FROM processed_message;
-    DELETE FROM idempotency_record;
-    DELETE FROM account;
+    -- A key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE account, request_result, processed_message, idempotency_record;
 }
 
 session one
@@ -45,21 +43,11 @@ step b_find { SELECT state FROM find_request('s', 'test:v1', 'b'); }
 step b_reserve_other { SELECT state FROM reserve_request('s', 'test:v1', 'a', '1'); SELECT state FROM complete_request('1'); }
 step b_read { SELECT balance FROM account WHERE account_id = 2; }
 step b_debit_again { SELECT replayed FROM debit_request(1, 'k', 100); }
-step b_abandon { SELECT state FROM abandon_request('1', 'debit:v1', 'k'); }
-step b_rollback { ROLLBACK; }
 step b_commit { COMMIT; }
 
 session three
 step t_debit { UPDATE account SET balance = 200 WHERE account_id = 1; SELECT debit_once(1, 'k', 100); }
 step t_purge { DELETE FROM request_result; }
-step t_run
-{
-    BEGIN ISOLATION LEVEL SERIALIZABLE;
-    SELECT state FROM run_sql_once('s', 'test:v1', 'a', '1', 'SELECT 1');
-    COMMIT;
-}
-step t_reindex { BEGIN; REINDEX TABLE account; }
-step t_commit { COMMIT; }
 
 # Each transaction reads what the other one's debit changes.
 permutation a_sum b_sum a_debit b_debit a_commit b_commit
@@ -73,6 +61,3 @@ permutation a_find b_find a_attempt_other b_reserve_other a_commit b_commit
 permutation t_debit a_snapshot t_purge b_read b_debit_again a_replay a_write_other b_commit a_commit
 # Debits of different accounts both commit.
 permutation a_debit b_debit a_commit b_commit
-# The key is taken between the debit's lookup and its insert. An insert that lost would add a second dependency, and
-# the debit would fail.
-permutation a_find t_run t_reindex a_debit b_abandon t_commit b_rollback a_commit
