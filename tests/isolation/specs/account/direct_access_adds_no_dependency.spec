@@ -35,7 +35,7 @@ step b_take_key
 {
     SET LOCAL session_replication_role = replica;
     SELECT count(*) FROM request_result;
-    INSERT INTO request_result VALUES (1, 'debit:v1', 'k', '{"amount": 5}', '{"balance": 95}');
+    INSERT INTO request_result VALUES (1, 'debit:v1', 'k', jsonb_build_object('amount', 5), '95');
 }
 step b_commit { COMMIT; }
 
