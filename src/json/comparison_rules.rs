@@ -56,7 +56,7 @@ pub struct Comparison {
     /// The values assumed for missing members.
     defaults: Option<OwnedJson>,
     /// The default values with the ignored paths removed. Only version 2 of the rules uses this.
-    omitted: Option<OwnedJson>,
+    defaults_to_omit: Option<OwnedJson>,
 }
 
 impl Comparison {
@@ -80,37 +80,36 @@ impl Comparison {
         Comparison {
             rules,
             defaults: defaults.map(OwnedJson::copy),
-            omitted: defaults
+            defaults_to_omit: defaults
                 .filter(|_| rules == ComparisonRules::V2)
                 .map(|defaults| View::without(defaults, &ignored).to_json()),
             ignored,
         }
     }
 
+    /// Whether there are no ignored paths and no default values, so that requests are compared for plain equality.
     pub fn is_plain(&self) -> bool {
         self.ignored.texts().is_empty() && self.defaults.is_none()
     }
 
-    /// Combines the current contract's rules (`self`) with the rules stored in a record (`before`). The result has the
-    /// current ignored paths and the default values of both. The record's defaults take precedence, because changing a
-    /// default does not change what the stored request meant.
-    pub fn merged_with(&self, before: &Comparison) -> Self {
+    /// Combines the current contract's rules (`self`) with the `recorded` rules of a record. The result has the current
+    /// ignored paths and the default values of both. The record's defaults take precedence, because changing a default
+    /// does not change what the stored request meant.
+    pub fn merged_with(&self, recorded: &Comparison) -> Self {
         let current = self.defaults.as_ref().map(OwnedJson::node);
-        let merged = before.defaults.as_ref().map(|before| {
+        let merged = recorded.defaults.as_ref().map(|recorded| {
             let added = current.map_or(Defaults::None, Defaults::Add);
-            View::new(before.node()).with_defaults(added).to_json()
+            View::new(recorded.node()).with_defaults(added).to_json()
         });
-        Comparison::new(
-            self.ignored.clone(),
-            merged.as_ref().map(OwnedJson::node).or(current),
-        )
+        let defaults = merged.as_ref().map(OwnedJson::node).or(current);
+        Comparison::new(self.ignored.clone(), defaults)
     }
 
     /// Returns a view of the request with the ignored paths and default values applied.
     pub fn normalize<'a>(&'a self, request: Node<'a>) -> View<'a> {
-        let defaults = match (&self.omitted, &self.defaults) {
-            (Some(omitted), _) => Defaults::Omit(omitted.node()),
-            (None, Some(added)) => Defaults::Add(added.node()),
+        let defaults = match (&self.defaults_to_omit, &self.defaults) {
+            (Some(to_omit), _) => Defaults::Omit(to_omit.node()),
+            (None, Some(to_add)) => Defaults::Add(to_add.node()),
             (None, None) => Defaults::None,
         };
         View::without(request, &self.ignored).with_defaults(defaults)

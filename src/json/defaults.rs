@@ -23,10 +23,10 @@ pub fn has_wildcard(defaults: Node<'_>) -> bool {
 /// Whether `predicate` holds for any member of `object` or of the objects nested in it. The value of a member named `*`
 /// is not searched. The arguments of `predicate` are whether the member's key is `*`, and the member's value.
 fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> bool {
-    let mut open = vec![object.children()];
-    while let Some(members) = open.last_mut() {
+    let mut stack = vec![object.children()];
+    while let Some(members) = stack.last_mut() {
         let Some((key, value)) = members.next() else {
-            open.pop();
+            stack.pop();
             continue;
         };
         let is_wildcard = key == WILDCARD.as_bytes();
@@ -34,7 +34,7 @@ fn any_member(object: Node<'_>, predicate: impl Fn(bool, Node<'_>) -> bool) -> b
             return true;
         }
         if !is_wildcard && matches!(value, Node::Object(_)) {
-            allocator::push(&mut open, value.children());
+            allocator::push(&mut stack, value.children());
         }
     }
     false

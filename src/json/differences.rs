@@ -1,6 +1,6 @@
 //! Finds the paths at which two requests differ, for a mismatch error. The error shows paths but never values.
 
-use crate::json::view::{Children, Paired, View};
+use crate::json::view::{Children, MergeJoin, View};
 use crate::limits::{MAX_DIFFERENCES, MAX_PATH_BYTES};
 use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
@@ -40,10 +40,11 @@ pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<
         search.visit(root.to_owned(), stored, incoming);
     }
     while search.found.len() < MAX_DIFFERENCES {
-        let depth = search.open.len();
-        let Some((path, remaining)) = search.open.last_mut() else {
+        let depth = search.stack.len();
+        let Some((path, remaining)) = search.stack.last_mut() else {
             break;
         };
+        // The next children that may differ: their path, the stored value and the incoming value.
         let next = match remaining {
             Remaining::Elements(pairs) => pairs
                 .find(|(_, ((_, a), (_, b)))| a.equals_shallowly(b, depth) != Some(true))
@@ -54,7 +55,7 @@ pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<
         };
         match next {
             Some((path, stored, incoming)) => search.visit(path, stored, incoming),
-            None => drop(search.open.pop()),
+            None => drop(search.stack.pop()),
         }
     }
     search.found.truncate(MAX_DIFFERENCES);
@@ -65,7 +66,7 @@ pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<
 struct Search<'a> {
     found: Vec<Difference>,
     /// The stack of arrays and objects that are being compared, with their paths.
-    open: Vec<(String, Remaining<'a>)>,
+    stack: Vec<(String, Remaining<'a>)>,
 }
 
 /// The children of two containers that remain to be compared.
@@ -96,10 +97,11 @@ impl<'a> Search<'a> {
             }
             _ => return self.report(DifferenceKind::Changed, path),
         };
-        allocator::push(&mut self.open, (path, remaining));
+        allocator::push(&mut self.stack, (path, remaining));
     }
 
-    /// Reports missing and added keys. Returns the common keys whose values may differ, sorted bytewise.
+    /// Reports missing keys in descending order, and added keys in ascending order. Returns the common keys whose
+    /// values differ or may differ, sorted bytewise.
     fn compare_keys(
         &mut self,
         path: &str,
@@ -107,9 +109,9 @@ impl<'a> Search<'a> {
         incoming: &View<'a>,
     ) -> Vec<&'a [u8]> {
         let (mut missing, mut added, mut changed, mut undecided) = (vec![], vec![], vec![], vec![]);
-        for (key, a, b) in Paired::new(stored.children(), incoming.children()) {
+        for (key, a, b) in MergeJoin::new(stored.children(), incoming.children()) {
             match (a, b) {
-                (Some(a), Some(b)) => match a.equals_shallowly(&b, self.open.len() + 1) {
+                (Some(a), Some(b)) => match a.equals_shallowly(&b, self.stack.len() + 1) {
                     Some(true) => {}
                     Some(false) => keep_smallest(&mut changed, key),
                     None => allocator::push(&mut undecided, key),
@@ -151,26 +153,25 @@ fn member_path(path: &str, key: &[u8]) -> String {
     // A key can be as large as a request, so convert only its last bytes. If the cut splits a character, the truncation
     // below removes the fragment.
     let step = String::from_utf8_lossy(&key[key.len().saturating_sub(2 * MAX_PATH_BYTES)..]);
-    let mut shown = String::with_capacity(step.len());
+    let mut escaped = String::with_capacity(step.len());
     for c in step.chars() {
         match c {
-            '~' => shown.push_str("~0"),
-            '/' => shown.push_str("~1"),
+            '~' => escaped.push_str("~0"),
+            '/' => escaped.push_str("~1"),
             // Escape control characters, so that the error detail stays on one line.
-            c if c.is_control() => shown.extend(c.escape_default()),
-            c => shown.push(c),
+            c if c.is_control() => escaped.extend(c.escape_default()),
+            c => escaped.push(c),
         }
     }
-    let step = shown;
-    let mut whole = format!("{path}/{step}");
-    if whole.len() > MAX_PATH_BYTES {
-        let mut from = whole.len() - MAX_PATH_BYTES;
-        while !whole.is_char_boundary(from) {
-            from += 1;
+    let mut joined = format!("{path}/{escaped}");
+    if joined.len() > MAX_PATH_BYTES {
+        let mut start = joined.len() - MAX_PATH_BYTES;
+        while !joined.is_char_boundary(start) {
+            start += 1;
         }
-        whole = format!("…{}", &whole[from..]);
+        joined = format!("…{}", &joined[start..]);
     }
-    whole
+    joined
 }
 
 /// Formats the differing paths as a sentence for an error's DETAIL.
@@ -183,9 +184,10 @@ pub fn describe(differences: &[Difference]) -> String {
     }
     let list = differences
         .iter()
-        .map(|d| {
-            let path = if d.path.is_empty() { "(root)" } else { &d.path };
-            match d.kind {
+        .map(|difference| {
+            let path = difference.path.as_str();
+            let path = if path.is_empty() { "(root)" } else { path };
+            match difference.kind {
                 DifferenceKind::Changed => path.to_owned(),
                 DifferenceKind::Added => format!("{path} (added)"),
                 DifferenceKind::Missing => format!("{path} (missing)"),
@@ -215,11 +217,9 @@ mod tests {
     }
 
     #[test]
-    fn equal_values_do_not_differ_whatever_the_order_of_names() {
-        let (a, b) = (
-            parse(r#"{"x":1,"y":[2,{}]}"#),
-            parse(r#"{"y":[2,{}],"x":1}"#),
-        );
+    fn member_order_is_not_a_difference() {
+        let a = parse(r#"{"x":1,"y":[2,{}]}"#);
+        let b = parse(r#"{"y":[2,{}],"x":1}"#);
         assert_eq!(differences("", a, b), vec![]);
     }
 
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_differ_by_place_and_length() {
+    fn arrays_differ_by_position_and_length() {
         let found = differences("", parse("[1,2]"), parse("[2,1,3]"));
         let paths: Vec<_> = found.into_iter().map(|d| d.path).collect();
         assert_eq!(paths, ["/2", "/0", "/1"]);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_kind_is_a_change_at_the_root() {
+    fn a_change_of_type_is_a_change_at_the_root() {
         assert_eq!(detail("", "{}", "[]"), "Differing paths: (root).");
         assert_eq!(detail("", "1", "\"1\""), "Differing paths: (root).");
     }

@@ -18,56 +18,56 @@ enum Remaining<'a> {
 pub fn compute(value: View<'_>, identity: &[&[u8]]) -> String {
     let mut hash = Sha256::new();
     for part in identity {
-        text(&mut hash, b'i', part);
+        hash_bytes(&mut hash, b'i', part);
     }
-    let mut open = Vec::new();
-    begin(&mut hash, value, &mut open);
-    while let Some(remaining) = open.last_mut() {
+    let mut stack = Vec::new();
+    begin_value(&mut hash, value, &mut stack);
+    while let Some(remaining) = stack.last_mut() {
         let child = match remaining {
             Remaining::Elements(elements) => elements.next().map(|(_, element)| element),
             Remaining::Members(object, keys) => keys.next().and_then(|key| {
-                text(&mut hash, b'k', key);
+                hash_bytes(&mut hash, b'k', key);
                 object.member(key)
             }),
         };
         match child {
-            Some(child) => begin(&mut hash, child, &mut open),
-            None => drop(open.pop()),
+            Some(child) => begin_value(&mut hash, child, &mut stack),
+            None => drop(stack.pop()),
         }
     }
     format!("{:x}", hash.finalize())
 }
 
-/// Hashes a scalar, or hashes the length of a container and adds it to `open`.
-fn begin<'a>(hash: &mut Sha256, value: View<'a>, open: &mut Vec<Remaining<'a>>) {
+/// Hashes a scalar, or hashes the length of a container and adds it to `stack`.
+fn begin_value<'a>(hash: &mut Sha256, value: View<'a>, stack: &mut Vec<Remaining<'a>>) {
     match value.node() {
         Node::Null => hash.update(b"z"),
         Node::Bool(true) => hash.update(b"t"),
         Node::Bool(false) => hash.update(b"f"),
-        Node::Number(number) => text(hash, b'n', number.trimmed_text().as_bytes()),
-        Node::String(string) => text(hash, b's', string),
+        Node::Number(number) => hash_bytes(hash, b'n', number.trimmed_text().as_bytes()),
+        Node::String(string) => hash_bytes(hash, b's', string),
         Node::Array(array) => {
-            count(hash, b'[', array.len());
-            allocator::push(open, Remaining::Elements(Box::new(value.children())));
+            hash_header(hash, b'[', array.len());
+            allocator::push(stack, Remaining::Elements(Box::new(value.children())));
         }
         Node::Object(_) => {
             let mut keys = allocator::with_capacity(value.children().count());
             keys.extend(value.children().map(|(key, _)| key));
             keys.sort_unstable();
-            count(hash, b'{', keys.len());
-            allocator::push(open, Remaining::Members(value, keys.into_iter()));
+            hash_header(hash, b'{', keys.len());
+            allocator::push(stack, Remaining::Members(value, keys.into_iter()));
         }
     }
 }
 
-fn text(hash: &mut Sha256, kind: u8, content: &[u8]) {
-    count(hash, kind, content.len());
+fn hash_bytes(hash: &mut Sha256, tag: u8, content: &[u8]) {
+    hash_header(hash, tag, content.len());
     hash.update(content);
 }
 
 /// Hashes a type tag and a length. The length prefix prevents different values from producing the same hash input.
-fn count(hash: &mut Sha256, kind: u8, length: usize) {
-    hash.update([kind]);
+fn hash_header(hash: &mut Sha256, tag: u8, length: usize) {
+    hash.update([tag]);
     hash.update((length as u64).to_be_bytes());
 }
 
@@ -77,7 +77,7 @@ mod tests {
     use crate::json::tests::parse;
 
     #[test]
-    fn digests_are_those_that_0_1_0_stored() {
+    fn digests_match_those_stored_by_0_1_0() {
         let digest =
             |key: &[u8], text| compute(View::new(parse(text)), &[b"shop", b"digest:v1", key]);
         assert_eq!(
@@ -131,9 +131,9 @@ mod tests {
             "1",
             "[2,1]",
         ];
-        let mut seen: Vec<_> = values.iter().map(|text| digest(text)).collect();
-        seen.sort();
-        seen.dedup();
-        assert_eq!(seen.len(), values.len());
+        let mut digests: Vec<_> = values.iter().map(|text| digest(text)).collect();
+        digests.sort();
+        digests.dedup();
+        assert_eq!(digests.len(), values.len());
     }
 }

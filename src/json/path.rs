@@ -18,25 +18,28 @@ pub struct Path {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     /// The object member with this key, or the array element with this index (decimal, without sign or leading zeros).
-    To(String),
+    Name(String),
     /// Every element of an array, or the member named `*`.
     Wildcard,
 }
 
 impl Path {
+    /// Parses a pointer in which the step `*` is a wildcard. Returns `None` if the syntax is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         Self::parse_json_pointer(text, |name| match name.as_str() {
             WILDCARD => Step::Wildcard,
-            _ => Step::To(name),
+            _ => Step::Name(name),
         })
     }
 
     /// Parses a pointer in which `*` is an ordinary key instead of a wildcard. Returns `None` if the syntax is invalid.
     pub fn parse_literally(text: &str) -> Option<Self> {
-        Self::parse_json_pointer(text, Step::To)
+        Self::parse_json_pointer(text, Step::Name)
     }
 
-    fn parse_json_pointer(text: &str, step: impl Fn(String) -> Step) -> Option<Self> {
+    /// Splits a pointer at its slashes, and converts each unescaped name with `to_step`. Returns `None` unless the
+    /// pointer starts with `/`, and each `~` is followed by 0 or 1.
+    fn parse_json_pointer(text: &str, to_step: impl Fn(String) -> Step) -> Option<Self> {
         let mut escapes = text.split('~').skip(1);
         if !escapes.all(|rest| rest.starts_with(['0', '1'])) {
             return None;
@@ -44,7 +47,7 @@ impl Path {
         let steps = text
             .strip_prefix('/')?
             .split('/')
-            .map(|name| step(name.replace("~1", "/").replace("~0", "~")))
+            .map(|name| to_step(name.replace("~1", "/").replace("~0", "~")))
             .collect();
         Some(Path {
             text: text.to_owned(),
@@ -118,39 +121,42 @@ impl<'a> Branch<'a> {
 
     /// Whether one of the paths ends at this depth, and so selects the current value.
     pub fn is_target(self) -> bool {
+        // A path that ends here sorts before all longer paths.
         self.sorted[0].len() == self.depth
     }
 
     /// Returns the paths that continue into the object member `key`, as two branches: the paths whose next step is
     /// `key`, and, only if `key` is `*`, those whose next step is the wildcard.
     pub fn member(self, key: &[u8]) -> [Option<Self>; 2] {
-        let each = (key == WILDCARD.as_bytes()).then(|| self.each());
-        [self.named(key), each.flatten()]
+        let wildcard = (key == WILDCARD.as_bytes()).then(|| self.follow_wildcard());
+        [self.follow_name(key), wildcard.flatten()]
     }
 
     /// Returns the paths that continue into the array element `index`, as two branches: the paths whose next step is
     /// that index, and those whose next step is the wildcard.
     pub fn element(self, index: usize) -> [Option<Self>; 2] {
+        // Wildcards sort last, so if the first path continues with one, all do, and the index need not be formatted.
         let has_names = self.sorted[0].get(self.depth) != Some(&Step::Wildcard);
-        let named = has_names.then(|| self.named(index.to_string().as_bytes()));
-        [named.flatten(), self.each()]
+        let named = has_names.then(|| self.follow_name(index.to_string().as_bytes()));
+        [named.flatten(), self.follow_wildcard()]
     }
 
-    fn named(self, key: &[u8]) -> Option<Self> {
+    fn follow_name(self, key: &[u8]) -> Option<Self> {
         self.narrow(|step| match step {
-            Step::To(name) => name.as_bytes().cmp(key),
+            Step::Name(name) => name.as_bytes().cmp(key),
             Step::Wildcard => Ordering::Greater,
         })
     }
 
-    fn each(self) -> Option<Self> {
+    fn follow_wildcard(self) -> Option<Self> {
         self.narrow(|step| step.cmp(&Step::Wildcard))
     }
 
     /// Advances by one step, keeping only the paths for whose next step `compare` returns `Equal`.
     fn narrow(self, compare: impl Fn(&Step) -> Ordering) -> Option<Self> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
-        let rest = &self.sorted[self.sorted.partition_point(|steps| order(steps).is_lt())..];
+        let start = self.sorted.partition_point(|steps| order(steps).is_lt());
+        let rest = &self.sorted[start..];
         let length = rest.partition_point(|steps| order(steps).is_eq());
         Self::new(&rest[..length], self.depth + 1)
     }
@@ -168,14 +174,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pointer_is_read_strictly() {
-        let to = |names: &[&str]| {
-            let steps = names.iter().map(|name| Step::To((*name).to_owned()));
+    fn parse_unescapes_steps_and_rejects_invalid_pointers() {
+        let named_steps = |names: &[&str]| {
+            let steps = names.iter().map(|name| Step::Name((*name).to_owned()));
             Some(steps.collect::<Vec<_>>())
         };
         let steps = |text| Path::parse(text).map(|path| path.steps);
-        assert_eq!(steps("/a~1b/~0/"), to(&["a/b", "~", ""]));
-        assert_eq!(steps("/~01"), to(&["~1"]));
+        assert_eq!(steps("/a~1b/~0/"), named_steps(&["a/b", "~", ""]));
+        assert_eq!(steps("/~01"), named_steps(&["~1"]));
         let text = Path::parse("/a~1b/~0").map(|path| path.text);
         assert_eq!(text.as_deref(), Some("/a~1b/~0"));
         for bad in ["", "a", "/a~2", "/a~", "/a/~/b"] {
@@ -184,9 +190,8 @@ mod tests {
     }
 
     fn paths(texts: &[&str]) -> Paths {
-        Paths::from(Vec::from_iter(
-            texts.iter().filter_map(|text| Path::parse(text)),
-        ))
+        let parsed = texts.iter().filter_map(|text| Path::parse(text));
+        Paths::from(Vec::from_iter(parsed))
     }
 
     #[test]
@@ -200,19 +205,19 @@ mod tests {
         let root = first.root();
         assert!(root == first.root());
         assert!(root != second.root());
-        assert!(root != root.and_then(|root| root.named(b"a")));
+        assert!(root != root.and_then(|root| root.follow_name(b"a")));
     }
 
     #[test]
-    fn a_star_by_itself_is_every_element() {
-        let wild = |text| Path::parse(text).map(|path| Paths::from(vec![path]).has_wildcard());
-        assert_eq!(wild("/items/*/price"), Some(true));
-        assert_eq!(wild("/*"), Some(true));
+    fn only_a_lone_star_is_a_wildcard() {
+        let is_wildcard_path = |path: Path| Paths::from(vec![path]).has_wildcard();
+        let has_wildcard = |text| Path::parse(text).map(is_wildcard_path);
+        assert_eq!(has_wildcard("/items/*/price"), Some(true));
+        assert_eq!(has_wildcard("/*"), Some(true));
         for name in ["/items/**", "/*a", "/a*/b", "/items/0"] {
-            assert_eq!(wild(name), Some(false), "{name}");
+            assert_eq!(has_wildcard(name), Some(false), "{name}");
         }
-        let literal =
-            Path::parse_literally("/items/*").map(|path| Paths::from(vec![path]).has_wildcard());
+        let literal = Path::parse_literally("/items/*").map(is_wildcard_path);
         assert_eq!(literal, Some(false));
     }
 }

@@ -17,7 +17,7 @@ pub struct RecordedComparison {
     digest: Option<String>,
     /// The scope that was hashed into the digest, if `rename_subscriber` has since changed the record's scope.
     digest_scope: Option<String>,
-    nothing: bool,
+    stores_nothing: bool,
 }
 
 impl RecordedComparison {
@@ -32,26 +32,23 @@ impl RecordedComparison {
             nothing,
         } = deserialize(column).ok()?;
         let rules = ComparisonRules::from_version(version)?;
-        let path = match rules {
+        let parse_path = match rules {
             ComparisonRules::V1 => Path::parse_literally,
             ComparisonRules::V2 => Path::parse,
         };
-        let ignored = ignored.iter().flatten().filter_map(|text| path(text));
+        let texts = ignored.iter().flatten();
+        let paths: Vec<_> = texts.filter_map(|text| parse_path(text)).collect();
         Some(RecordedComparison {
-            comparison: Comparison::with_rules(
-                rules,
-                ignored.collect::<Vec<_>>().into(),
-                column.member(b"defaults"),
-            ),
+            comparison: Comparison::with_rules(rules, paths.into(), column.member(b"defaults")),
             digest,
             digest_scope,
-            nothing: nothing.is_some(),
+            stores_nothing: nothing.is_some(),
         })
     }
 
     /// Whether the record stores neither a request nor a digest, so that every request matches.
     pub fn matches_any_request(&self) -> bool {
-        self.nothing
+        self.stores_nothing
     }
 
     /// Whether `incoming` hashes to `digest` under the record's rules. `identity` is the scope, operation and request
@@ -72,16 +69,17 @@ pub struct RecordedRequest<'a> {
     whole: Option<Node<'a>>,
     /// The current contract's rules, merged with the record's. Computed only if a request does not match under the
     /// record's own rules.
-    current: OnceCell<Comparison>,
+    merged: OnceCell<Comparison>,
 }
 
 impl<'a> RecordedRequest<'a> {
     /// Prepares a record for comparison. `request` is the value of its `request` column.
     pub fn new(record: RecordedComparison, request: Option<Node<'a>>) -> Self {
+        let is_whole = record.digest.is_none() && !record.stores_nothing;
         RecordedRequest {
-            whole: request.filter(|_| record.digest.is_none() && !record.nothing),
+            whole: request.filter(|_| is_whole),
             record,
-            current: OnceCell::new(),
+            merged: OnceCell::new(),
         }
     }
 
@@ -94,7 +92,7 @@ impl<'a> RecordedRequest<'a> {
         identity: &[&[u8]],
         current: Option<&Comparison>,
     ) -> bool {
-        if self.record.nothing {
+        if self.record.stores_nothing {
             return true;
         }
         if let Some(digest) = &self.record.digest {
@@ -122,12 +120,12 @@ impl<'a> RecordedRequest<'a> {
         incoming: Node<'r>,
         current: Option<&'r Comparison>,
     ) -> impl Iterator<Item = (View<'r>, View<'r>)> {
-        let (own, whole, merged) = (&self.record.comparison, self.whole, &self.current);
+        let (recorded, whole, merged) = (&self.record.comparison, self.whole, &self.merged);
         let current = current
             .into_iter()
-            .filter(move |current| !current.is_plain() && *current != own)
-            .map(|current| merged.get_or_init(|| current.merged_with(own)));
-        core::iter::once(own)
+            .filter(move |current| !current.is_plain() && *current != recorded)
+            .map(|current| merged.get_or_init(|| current.merged_with(recorded)));
+        core::iter::once(recorded)
             .chain(current)
             .map_while(move |rules| Some((rules.normalize(whole?), rules.normalize(incoming))))
     }
@@ -147,18 +145,19 @@ mod tests {
         Comparison::new(paths.collect::<Vec<_>>().into(), defaults.map(parse))
     }
 
-    fn read(column: OwnedJson) -> Option<RecordedComparison> {
+    fn read_column(column: OwnedJson) -> Option<RecordedComparison> {
         RecordedComparison::read(column.node())
     }
 
-    fn matches(comparison: &Comparison, keep: StorageMode, first: &str, incoming: &str) -> bool {
+    /// Whether `incoming` matches a record of the request `first`, which was stored with `comparison` and `mode`.
+    fn matches(comparison: &Comparison, mode: StorageMode, first: &str, incoming: &str) -> bool {
         let request = parse(first);
         let identity: [&[u8]; 1] = [b"k"];
-        let stored = (keep == Whole).then_some(request);
+        let stored = (mode == Whole).then_some(request);
         let record = comparison
-            .to_column(keep, request, &identity)
+            .to_column(mode, request, &identity)
             .map_or_else(RecordedComparison::default, |column| {
-                read(column).expect("a known version")
+                read_column(column).expect("a known version")
             });
         RecordedRequest::new(record, stored).matches(parse(incoming), &identity, None)
     }
@@ -166,72 +165,50 @@ mod tests {
     #[test]
     fn every_storage_mode_except_nothing_detects_a_mismatch() {
         let plain = comparison(&[], None);
-        for keep in [Whole, Redacted, Digest] {
+        for mode in [Whole, Redacted, Digest] {
             let request = r#"{"secret":"x","n":1}"#;
-            assert!(
-                matches(&plain, keep, request, r#"{"n":1,"secret":"x"}"#),
-                "{keep:?}"
-            );
-            assert!(
-                !matches(&plain, keep, request, r#"{"n":2,"secret":"x"}"#),
-                "{keep:?}"
-            );
-            assert!(
-                !matches(&plain, keep, request, r#"{"n":1,"secret":"y"}"#),
-                "{keep:?}"
-            );
-            assert!(!matches(&plain, keep, request, r#"{"n":1}"#), "{keep:?}");
+            let accepts = |incoming: &str| matches(&plain, mode, request, incoming);
+            assert!(accepts(r#"{"n":1,"secret":"x"}"#), "{mode:?}");
+            assert!(!accepts(r#"{"n":2,"secret":"x"}"#), "{mode:?}");
+            assert!(!accepts(r#"{"n":1,"secret":"y"}"#), "{mode:?}");
+            assert!(!accepts(r#"{"n":1}"#), "{mode:?}");
         }
         assert!(matches(&plain, StorageMode::Nothing, "1", "2"));
     }
 
     #[test]
     fn storage_mode_nothing_is_recorded() {
-        for (keep, matches_any_request) in [(Digest, false), (StorageMode::Nothing, true)] {
-            let column = Comparison::default().to_column(keep, parse("{}"), &[b"s"]);
-            let recorded = column.and_then(read);
+        for (mode, matches_any_request) in [(Digest, false), (StorageMode::Nothing, true)] {
+            let column = Comparison::default().to_column(mode, parse("{}"), &[b"s"]);
+            let recorded = column.and_then(read_column);
             let actual = recorded.map(|recorded| recorded.matches_any_request());
             assert_eq!(actual, Some(matches_any_request));
         }
     }
 
     #[test]
-    fn ignored_paths_and_defaults_do_not_count() {
+    fn ignored_paths_and_defaults_cause_no_mismatch() {
         let lenient = comparison(&["/trace"], Some(r#"{"currency":"EUR","o":{"x":1}}"#));
-        for keep in [Whole, Digest] {
+        for mode in [Whole, Digest] {
             let request = r#"{"n":1,"trace":"a","o":{}}"#;
-            assert!(matches(
-                &lenient,
-                keep,
-                request,
-                r#"{"n":1,"currency":"EUR","o":{"x":1}}"#
-            ));
-            assert!(matches(
-                &lenient,
-                keep,
-                request,
-                r#"{"n":1,"trace":"b","o":{}}"#
-            ));
-            assert!(!matches(
-                &lenient,
-                keep,
-                request,
-                r#"{"n":1,"currency":"USD","o":{}}"#
-            ));
+            let accepts = |incoming: &str| matches(&lenient, mode, request, incoming);
+            assert!(accepts(r#"{"n":1,"currency":"EUR","o":{"x":1}}"#));
+            assert!(accepts(r#"{"n":1,"trace":"b","o":{}}"#));
+            assert!(!accepts(r#"{"n":1,"currency":"USD","o":{}}"#));
         }
     }
 
     #[test]
     fn a_wildcard_applies_to_every_array_element() {
         let lenient = comparison(&["/l/*/t"], Some(r#"{"l":{"*":{"q":1}}}"#));
-        for keep in [Whole, Redacted, Digest] {
+        for mode in [Whole, Redacted, Digest] {
             let request = r#"{"l":[{"t":1,"n":1},{"t":2,"q":1}]}"#;
             for equal in [
                 r#"{"l":[{"n":1},{}]}"#,
                 r#"{"l":[{"t":9,"n":1,"q":1},{"t":8,"q":1}]}"#,
             ] {
-                assert!(matches(&lenient, keep, request, equal), "{keep:?} {equal}");
-                assert!(matches(&lenient, keep, equal, request), "{keep:?} {equal}");
+                assert!(matches(&lenient, mode, request, equal), "{mode:?} {equal}");
+                assert!(matches(&lenient, mode, equal, request), "{mode:?} {equal}");
             }
             for other in [
                 r#"{"l":[{"n":2},{}]}"#,
@@ -240,8 +217,8 @@ mod tests {
                 r#"{"l":[]}"#,
                 "{}",
             ] {
-                assert!(!matches(&lenient, keep, request, other), "{keep:?} {other}");
-                assert!(!matches(&lenient, keep, other, request), "{keep:?} {other}");
+                assert!(!matches(&lenient, mode, request, other), "{mode:?} {other}");
+                assert!(!matches(&lenient, mode, other, request), "{mode:?} {other}");
             }
         }
     }
@@ -255,8 +232,8 @@ mod tests {
         };
         assert_eq!(version(&comparison(&["/l/0"], None)), Some(1));
         assert_eq!(version(&comparison(&["/l/*"], None)), Some(2));
-        let wild = comparison(&[], Some(r#"{"*":{}}"#));
-        assert_eq!(version(&wild), Some(2));
+        let with_wildcard = comparison(&[], Some(r#"{"*":{}}"#));
+        assert_eq!(version(&with_wildcard), Some(2));
         let equal = |record: &str, incoming: &str| {
             let record = RecordedComparison::read(parse(record)).expect("a known version");
             let stored = parse(r#"{"l":[1],"*":1}"#);
@@ -279,7 +256,7 @@ mod tests {
         let record = comparison.to_column(Digest, parse("1"), &[b"old", b"k"]);
         let mut record = record.expect("a digest");
         let matches = |record: &OwnedJson| {
-            let record = read(record.clone()).expect("a known version");
+            let record = read_column(record.clone()).expect("a known version");
             RecordedRequest::new(record, None).matches(parse("1"), &[b"new", b"k"], None)
         };
         assert!(!matches(&record));
@@ -291,25 +268,25 @@ mod tests {
     fn current_rules_also_apply_if_the_whole_request_is_stored() {
         let request = r#"{"secret":"x","n":1,"trace":"a"}"#;
         let retry = parse(r#"{"secret":"x","trace":"b"}"#);
-        let today = comparison(&["/trace"], Some(r#"{"n":1}"#));
-        for (keep, is_same) in [(Whole, true), (Redacted, false), (Digest, false)] {
+        let current = comparison(&["/trace"], Some(r#"{"n":1}"#));
+        for (mode, is_same) in [(Whole, true), (Redacted, false), (Digest, false)] {
             let original = comparison(&["/other"], None);
-            let record = original.to_column(keep, parse(request), &[]);
-            let record = read(record.expect("a rule")).expect("a version");
-            let stored = (keep != Digest).then(|| parse(request));
+            let record = original.to_column(mode, parse(request), &[]);
+            let record = read_column(record.expect("a rule")).expect("a version");
+            let stored = (mode != Digest).then(|| parse(request));
             let recorded = RecordedRequest::new(record, stored);
             assert_eq!(
-                recorded.matches(retry, &[], Some(&today)),
+                recorded.matches(retry, &[], Some(&current)),
                 is_same,
-                "{keep:?}"
+                "{mode:?}"
             );
         }
         let whole = || Some(parse(request));
         let plain = RecordedRequest::new(RecordedComparison::default(), whole());
-        assert!(plain.matches(retry, &[], Some(&today)));
+        assert!(plain.matches(retry, &[], Some(&current)));
         // Only the paths that still differ under the current rules are reported. Stricter current rules do not reject a
         // retry that the record's rules accept.
-        let found = plain.differences(parse(r#"{"secret":"y","trace":"b"}"#), Some(&today));
+        let found = plain.differences(parse(r#"{"secret":"y","trace":"b"}"#), Some(&current));
         assert_eq!(found, [Difference::column("secret")]);
         let lenient = RecordedComparison {
             comparison: comparison(&["/trace"], None),
@@ -322,7 +299,7 @@ mod tests {
 
     #[test]
     fn changing_a_default_does_not_change_a_stored_request() {
-        for (before, today) in [
+        for (old_defaults, current) in [
             (r#"{"currency":"EUR"}"#, r#"{"currency":"USD","by":"web"}"#),
             (
                 r#"{"l":{"*":{"currency":"EUR"}}}"#,
@@ -330,23 +307,24 @@ mod tests {
             ),
         ] {
             let original = RecordedComparison {
-                comparison: comparison(&[], Some(before)),
+                comparison: comparison(&[], Some(old_defaults)),
                 ..RecordedComparison::default()
             };
             let request = r#"{"n":1,"l":[{"n":1}]}"#;
-            let today = comparison(&[], Some(today));
+            let current = comparison(&[], Some(current));
             let recorded = RecordedRequest::new(original, Some(parse(request)));
-            let is = |more: &str| {
-                let request = if before.contains('*') {
-                    format!(r#"{{"n":1,"l":[{{"n":1{more}}}]}}"#)
+            let matches_with = |members: &str| {
+                let request = if old_defaults.contains('*') {
+                    format!(r#"{{"n":1,"l":[{{"n":1{members}}}]}}"#)
                 } else {
-                    format!(r#"{{"n":1,"l":[{{"n":1}}]{more}}}"#)
+                    format!(r#"{{"n":1,"l":[{{"n":1}}]{members}}}"#)
                 };
-                recorded.matches(parse(&request), &[], Some(&today))
+                recorded.matches(parse(&request), &[], Some(&current))
             };
-            assert!(is("") && is(r#","currency":"EUR""#) && is(r#","by":"web""#));
-            assert!(is(r#","currency":"EUR","by":"web""#));
-            assert!(!is(r#","currency":"USD""#) && !is(r#","by":"post""#));
+            assert!(matches_with("") && matches_with(r#","currency":"EUR""#));
+            assert!(matches_with(r#","by":"web""#));
+            assert!(matches_with(r#","currency":"EUR","by":"web""#));
+            assert!(!matches_with(r#","currency":"USD""#) && !matches_with(r#","by":"post""#));
         }
     }
 }

@@ -17,6 +17,7 @@ pub fn deserialize<'de, T: Deserialize<'de>>(node: Node<'de>) -> Result<T, Error
     T::deserialize(NodeDeserializer(node))
 }
 
+/// Converts a structure to `jsonb`, omitting its top-level null members.
 pub fn serialize(structure: &impl Serialize) -> OwnedJson {
     let mut value = match serde_json::to_value(structure) {
         Ok(value) => value,
@@ -29,7 +30,7 @@ pub fn serialize(structure: &impl Serialize) -> OwnedJson {
     OwnedJson::build(|writer| write(&value, writer))
 }
 
-/// Returns a copy of `object` with the member `key` added.
+/// Returns a copy of `object` with the member `key` added. An existing member takes precedence over `value`.
 pub fn with_member(object: &OwnedJson, key: &str, value: Node<'_>) -> OwnedJson {
     let member = OwnedJson::build(|writer| {
         writer.begin_object([key.as_bytes()].into_iter());
@@ -67,12 +68,12 @@ fn write(value: &Value, writer: &mut Writer<'_>) {
 
 /// Iterates over the elements of a multidimensional array as one flat list, like `unnest`.
 fn flattened(array: Node<'_>) -> impl Iterator<Item = NodeDeserializer<'_>> {
-    let mut open = vec![array.children()];
+    let mut stack = vec![array.children()];
     core::iter::from_fn(move || loop {
-        match open.last_mut()?.next() {
-            Some((_, inner @ Node::Array(_))) => allocator::push(&mut open, inner.children()),
+        match stack.last_mut()?.next() {
+            Some((_, inner @ Node::Array(_))) => allocator::push(&mut stack, inner.children()),
             Some((_, element)) => return Some(NodeDeserializer(element)),
-            None => open.truncate(open.len() - 1),
+            None => stack.truncate(stack.len() - 1),
         }
     })
 }
@@ -106,6 +107,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
         }
     }
 
+    /// Always gives `Some`, because the null members of an object have already been skipped.
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_some(self)
     }

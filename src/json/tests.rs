@@ -33,8 +33,8 @@ pub fn nested(levels: usize, key: Option<&str>, leaf: &str) -> Node<'static> {
     }))
 }
 
-fn same(a: Node<'_>, b: &str) -> bool {
-    View::new(a).equals(&View::new(parse(b)))
+fn equals_text(value: Node<'_>, expected: &str) -> bool {
+    View::new(value).equals(&View::new(parse(expected)))
 }
 
 fn paths(texts: &[&str]) -> Paths {
@@ -42,27 +42,24 @@ fn paths(texts: &[&str]) -> Paths {
     parsed.collect::<Vec<_>>().into()
 }
 
-fn removed(texts: &[&str], from: &str) -> Node<'static> {
-    leak(View::without(parse(from), &paths(texts)).to_json())
+fn remove_paths(pointers: &[&str], json: &str) -> Node<'static> {
+    leak(View::without(parse(json), &paths(pointers)).to_json())
 }
 
-fn left(request: &str, defaults: &str) -> Node<'static> {
-    leak(
-        View::new(parse(request))
-            .with_defaults(Defaults::Omit(parse(defaults)))
-            .to_json(),
-    )
+fn omit_defaults(request: &str, defaults: &str) -> Node<'static> {
+    let view = View::new(parse(request)).with_defaults(Defaults::Omit(parse(defaults)));
+    leak(view.to_json())
 }
 
 #[test]
 fn only_the_target_of_a_path_is_removed() {
     let paths = ["/a/b", "/l/1", "/nowhere/at/all", "/l/9", "/l/00", "/l/+2"];
-    let rest = removed(&paths, r#"{"a":{"b":1,"c":2},"l":[1,2,3]}"#);
-    assert!(same(rest, r#"{"a":{"c":2},"l":[1,null,3]}"#));
+    let rest = remove_paths(&paths, r#"{"a":{"b":1,"c":2},"l":[1,2,3]}"#);
+    assert!(equals_text(rest, r#"{"a":{"c":2},"l":[1,null,3]}"#));
 }
 
 #[test]
-fn one_value_differs_from_itself_without_a_path() {
+fn a_view_that_omits_a_path_differs_from_the_whole_value() {
     let (value, ignored) = (parse(r#"{"a": 1}"#), paths(&["/a"]));
     assert!(!View::without(value, &ignored).equals(&View::new(value)));
 }
@@ -77,7 +74,7 @@ fn redaction_leaves_other_values_unchanged() {
 
 #[test]
 fn a_star_matches_every_element() {
-    for (text, from, left) in [
+    for (path, input, expected) in [
         (
             "/l/*/t",
             r#"{"l":[{"t":1,"u":2},{"t":3},4,{}]}"#,
@@ -105,13 +102,14 @@ fn a_star_matches_every_element() {
         ("/l/*", r#"{"l":"*"}"#, r#"{"l":"*"}"#),
         ("/l/*", r#"{"l":[]}"#, r#"{"l":[]}"#),
     ] {
-        assert!(same(removed(&[text], from), left), "{text} of {from}");
+        let actual = remove_paths(&[path], input);
+        assert!(equals_text(actual, expected), "{path} of {input}");
     }
 }
 
 #[test]
-fn equality_is_of_values() {
-    let equal = |a: &str, b| same(parse(a), b);
+fn equality_ignores_member_order_and_numeric_scale() {
+    let equal = |a: &str, b| equals_text(parse(a), b);
     assert!(equal(r#"{"a":[1,{}],"b":""}"#, r#"{"b":"","a":[1,{}]}"#));
     assert!(equal("[1.50,-0.0,1e4]", "[1.5,0,10000.0]"));
     for (a, b) in [
@@ -128,6 +126,7 @@ fn equality_is_of_values() {
         assert!(!equal(a, b) && !equal(b, a), "{a} {b}");
     }
 }
+
 #[test]
 fn members_equal_to_their_default_are_omitted_at_any_depth() {
     let defaults = r#"{"a":{"b":1,"c":[1,{}]},"e":{},"n":7}"#;
@@ -137,7 +136,8 @@ fn members_equal_to_their_default_are_omitted_at_any_depth() {
         r#"{"a":{"b":1}}"#,
         r#"{"a":{"c":[1,{}]},"n":7,"e":{}}"#,
     ] {
-        assert!(same(left(equal, defaults), "{}"), "{equal}");
+        let actual = omit_defaults(equal, defaults);
+        assert!(equals_text(actual, "{}"), "{equal}");
     }
     for other in [
         r#"{"a":null}"#,
@@ -147,12 +147,13 @@ fn members_equal_to_their_default_are_omitted_at_any_depth() {
         r#"{"e":[]}"#,
         "[]",
     ] {
-        assert!(same(left(other, defaults), other), "{other}");
+        let actual = omit_defaults(other, defaults);
+        assert!(equals_text(actual, other), "{other}");
     }
 }
 
 #[test]
-fn a_star_is_for_every_element_and_adds_nothing() {
+fn wildcard_defaults_apply_only_to_existing_elements() {
     let defaults = r#"{"l":{"*":{"q":1,"m":{"*":{"z":0}}}}}"#;
     for (request, stored) in [
         (
@@ -166,19 +167,19 @@ fn a_star_is_for_every_element_and_adds_nothing() {
         ("{}", "{}"),
         (r#"[{"q":1}]"#, r#"[{"q":1}]"#),
     ] {
-        assert!(same(left(request, defaults), stored), "{request}");
+        let actual = omit_defaults(request, defaults);
+        assert!(equals_text(actual, stored), "{request}");
     }
-    assert!(same(left(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#), "[{}]"));
+    let actual = omit_defaults(r#"[{"q":1}]"#, r#"{"*":{"q":1}}"#);
+    assert!(equals_text(actual, "[{}]"));
     // `l` has a default for its member `a` as well as for `*`. A missing `l` therefore means `{"a":1}`, and an `l` with
     // that value is omitted entirely.
-    assert!(same(
-        left(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#),
-        "{}"
-    ));
+    let actual = omit_defaults(r#"{"l":{"a":1}}"#, r#"{"l":{"*":{},"a":1}}"#);
+    assert!(equals_text(actual, "{}"));
 }
 
 #[test]
-fn a_star_inside_an_array_of_the_defaults_is_a_name() {
+fn a_star_inside_a_default_array_is_not_a_wildcard() {
     assert!(!has_wildcard(parse(r#"{"l":[{"*":{}}]}"#)));
     assert!(has_wildcard(parse(r#"{"l":{"m":{"*":{}}}}"#)));
 }
@@ -187,15 +188,13 @@ fn a_star_inside_an_array_of_the_defaults_is_a_name() {
 fn defaults_are_added_at_any_depth() {
     let defaults = parse(r#"{"a":{"b":9,"c":[1,{"d":2}]},"n":7,"z":0}"#);
     let view = View::new(parse(r#"{"a":{"b":1},"n":null}"#)).with_defaults(Defaults::Add(defaults));
-    assert!(same(
-        view.to_json().node(),
-        r#"{"a":{"b":1,"c":[1,{"d":2}]},"n":null,"z":0}"#
-    ));
+    let expected = r#"{"a":{"b":1,"c":[1,{"d":2}]},"n":null,"z":0}"#;
+    assert!(equals_text(view.to_json().node(), expected));
 }
 
 #[test]
 fn deep_defaults_do_not_overflow() {
     let defaults = nested(50_000, Some("a"), "1");
     let view = View::new(defaults).with_defaults(Defaults::Omit(defaults));
-    assert!(same(view.to_json().node(), "{}"));
+    assert!(equals_text(view.to_json().node(), "{}"));
 }

@@ -87,7 +87,7 @@ impl<'a> View<'a> {
         };
         Children {
             parent: self.clone(),
-            nodes: Paired::new(self.node.children(), added.children()).enumerate(),
+            nodes: MergeJoin::new(self.node.children(), added.children()).enumerate(),
         }
     }
 
@@ -100,13 +100,15 @@ impl<'a> View<'a> {
         self.member_view(key, self.node.member(key), added)
     }
 
+    /// Returns the view of the member `key`, given its `actual` value in the object and the default that is `added` if
+    /// it is missing. Returns `None` if both are absent, or if a path or an equal default removes the member.
     fn member_view(
         &self,
         key: &[u8],
-        own: Option<Node<'a>>,
+        actual: Option<Node<'a>>,
         added: Option<Node<'a>>,
     ) -> Option<View<'a>> {
-        let member = self.descend(own.or(added)?, |paths| paths.member(key))?;
+        let member = self.descend(actual.or(added)?, |branch| branch.member(key))?;
         let defaults = match self.defaults {
             Defaults::Omit(defaults) => match defaults.member(key) {
                 Some(default) if is_redundant(key, &member, default) => return None,
@@ -117,12 +119,13 @@ impl<'a> View<'a> {
         Some(member.with_defaults(defaults.unwrap_or(Defaults::None)))
     }
 
+    /// Returns the view of the array element `node` at `index`. An element that a path removes becomes null.
     fn element_view(&self, index: usize, node: Node<'a>) -> View<'a> {
         let default = match self.defaults {
             Defaults::Omit(defaults) => defaults.member(WILDCARD.as_bytes()),
             _ => None,
         };
-        match self.descend(node, |paths| paths.element(index)) {
+        match self.descend(node, |branch| branch.element(index)) {
             Some(element) => element.with_defaults(default.map_or(Defaults::None, Defaults::Omit)),
             None => View::new(Node::Null),
         }
@@ -137,12 +140,12 @@ impl<'a> View<'a> {
     ) -> Option<View<'a>> {
         let mut child = View::new(node);
         child.redacts = self.redacts;
-        for paths in self.paths.iter().copied().flat_map(follow).flatten() {
-            if paths.is_target() {
+        for branch in self.paths.iter().copied().flat_map(follow).flatten() {
+            if branch.is_target() {
                 return self.redacts.then(|| View::new(REDACTED));
             }
             if node.container().is_some() {
-                allocator::push(&mut child.paths, paths);
+                allocator::push(&mut child.paths, branch);
             }
         }
         Some(child)
@@ -166,15 +169,15 @@ impl<'a> View<'a> {
         if let Some(is_equal) = self.equals_shallowly(other, 0) {
             return is_equal;
         }
-        let mut open = vec![(self.children(), other.children())];
-        while let Some((left, right)) = open.last_mut() {
+        let mut stack = vec![(self.children(), other.children())];
+        while let Some((left, right)) = stack.last_mut() {
             match (left.next(), right.next()) {
-                (None, None) => drop(open.pop()),
+                (None, None) => drop(stack.pop()),
                 (Some((key, a)), Some((other_key, b))) if key == other_key => {
-                    match a.equals_shallowly(&b, open.len()) {
+                    match a.equals_shallowly(&b, stack.len()) {
                         Some(true) => {}
                         Some(false) => return false,
-                        None => allocator::push(&mut open, (a.children(), b.children())),
+                        None => allocator::push(&mut stack, (a.children(), b.children())),
                     }
                 }
                 _ => return false,
@@ -185,15 +188,15 @@ impl<'a> View<'a> {
 
     /// Writes the value. The parts that the view does not change are copied bytewise.
     pub fn write(&self, writer: &mut Writer<'_>) {
-        let mut open = Vec::from_iter(self.begin_writing(writer));
-        while let Some(children) = open.last_mut() {
+        let mut stack = Vec::from_iter(self.begin_writing(writer));
+        while let Some(children) = stack.last_mut() {
             let Some((_, child)) = children.next() else {
                 writer.end();
-                open.pop();
+                stack.pop();
                 continue;
             };
             if let Some(children) = child.begin_writing(writer) {
-                allocator::push(&mut open, children);
+                allocator::push(&mut stack, children);
             }
         }
     }
@@ -222,33 +225,33 @@ impl<'a> View<'a> {
 /// Whether a member is equivalent to its default value, and so can be omitted. `member` must be a view without
 /// defaults.
 fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
-    // A non-empty object is redundant if all its members are, so `check` accepts it provisionally and pushes its
-    // members onto `open` for the loop below.
-    let check = |key: &[u8], member: &View<'a>, default: Node<'a>, open: &mut Vec<_>| match (
-        member.node,
-        default,
-    ) {
-        _ if key == WILDCARD.as_bytes() => false,
-        (Node::Object(_), Node::Object(_)) if member.children().next().is_none() => {
-            defaults::is_implied(default)
+    // A non-empty object is redundant if all its members are, so this closure accepts it provisionally and pushes its
+    // members onto `stack` for the loop below.
+    let may_omit = |key: &[u8], member: &View<'a>, default: Node<'a>, stack: &mut Vec<_>| {
+        match (member.node, default) {
+            // A default under `*` never stands in for a missing member.
+            _ if key == WILDCARD.as_bytes() => false,
+            (Node::Object(_), Node::Object(_)) if member.children().next().is_none() => {
+                defaults::is_implied(default)
+            }
+            (Node::Object(_), Node::Object(_)) => {
+                allocator::push(stack, (member.children(), default));
+                true
+            }
+            _ => member.equals(&View::new(default)),
         }
-        (Node::Object(_), Node::Object(_)) => {
-            allocator::push(open, (member.children(), default));
-            true
-        }
-        _ => member.equals(&View::new(default)),
     };
-    let mut open = Vec::new();
-    if !check(key, member, default, &mut open) {
+    let mut stack = Vec::new();
+    if !may_omit(key, member, default, &mut stack) {
         return false;
     }
-    while let Some((members, defaults)) = open.last_mut() {
+    while let Some((members, defaults)) = stack.last_mut() {
         let Some((key, member)) = members.next() else {
-            open.pop();
+            stack.pop();
             continue;
         };
         let default = defaults.member(key);
-        if !default.is_some_and(|default| check(key, &member, default, &mut open)) {
+        if !default.is_some_and(|default| may_omit(key, &member, default, &mut stack)) {
             return false;
         }
     }
@@ -260,7 +263,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
 pub struct Children<'a> {
     parent: View<'a>,
     /// The children of the underlying value, joined by key with the default values to add.
-    nodes: Enumerate<Paired<jsonb::Children<'a>>>,
+    nodes: Enumerate<MergeJoin<jsonb::Children<'a>>>,
 }
 
 impl<'a> Iterator for Children<'a> {
@@ -268,44 +271,48 @@ impl<'a> Iterator for Children<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let (index, (key, own, added)) = self.nodes.next()?;
+            let (index, (key, actual, added)) = self.nodes.next()?;
             if let Node::Array(_) = self.parent.node {
-                return Some((key, self.parent.element_view(index, own?)));
+                return Some((key, self.parent.element_view(index, actual?)));
             }
-            if let Some(member) = self.parent.member_view(key, own, added) {
+            if let Some(member) = self.parent.member_view(key, actual, added) {
                 return Some((key, member));
             }
         }
     }
 }
 
-/// Joins the members of two objects by key. Yields each key with its value in each object, if present.
+/// A full join of two objects whose members are in [`key_order`]. Yields each key with its value in each object.
 #[derive(Clone)]
-pub struct Paired<I: Iterator<Item: Clone>>(Peekable<I>, Peekable<I>);
+pub struct MergeJoin<I: Iterator<Item: Clone>> {
+    left: Peekable<I>,
+    right: Peekable<I>,
+}
 
-impl<I: Iterator<Item: Clone>> Paired<I> {
+impl<I: Iterator<Item: Clone>> MergeJoin<I> {
     pub fn new(left: I, right: I) -> Self {
-        Paired(left.peekable(), right.peekable())
+        let (left, right) = (left.peekable(), right.peekable());
+        MergeJoin { left, right }
     }
 }
 
-impl<'a, T: Clone, I: Iterator<Item = (&'a [u8], T)>> Iterator for Paired<I> {
+impl<'a, T: Clone, I: Iterator<Item = (&'a [u8], T)>> Iterator for MergeJoin<I> {
     type Item = (&'a [u8], Option<T>, Option<T>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let order = match self.1.peek() {
+        let order = match self.right.peek() {
             None => Ordering::Less,
-            Some((right, _)) => match self.0.peek() {
+            Some((right_key, _)) => match self.left.peek() {
                 None => Ordering::Greater,
-                Some((left, _)) => key_order(left, right),
+                Some((left_key, _)) => key_order(left_key, right_key),
             },
         };
         match order {
-            Ordering::Less => self.0.next().map(|(key, left)| (key, Some(left), None)),
-            Ordering::Greater => self.1.next().map(|(key, right)| (key, None, Some(right))),
+            Ordering::Less => self.left.next().map(|(key, a)| (key, Some(a), None)),
+            Ordering::Greater => self.right.next().map(|(key, b)| (key, None, Some(b))),
             Ordering::Equal => {
-                let ((key, left), (_, right)) = (self.0.next()?, self.1.next()?);
-                Some((key, Some(left), Some(right)))
+                let ((key, a), (_, b)) = (self.left.next()?, self.right.next()?);
+                Some((key, Some(a), Some(b)))
             }
         }
     }

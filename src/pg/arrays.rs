@@ -8,26 +8,26 @@ use pgrx::pg_sys::{self, Datum, Oid};
 
 /// An element type, with its properties from `pg_type`.
 #[derive(Clone, Copy)]
-struct Element {
+struct ElementType {
     oid: Oid,
     length: i32,
     by_value: bool,
     alignment: c_char,
 }
 
-const TEXT: Element = varlena(pg_sys::TEXTOID);
+const TEXT: ElementType = varlena_type(pg_sys::TEXTOID);
 
-const JSONB: Element = varlena(pg_sys::JSONBOID);
+const JSONB: ElementType = varlena_type(pg_sys::JSONBOID);
 
-const BIGINT: Element = Element {
+const BIGINT: ElementType = ElementType {
     oid: pg_sys::INT8OID,
     length: 8,
     by_value: size_of::<Datum>() == 8,
     alignment: b'd' as c_char,
 };
 
-const fn varlena(oid: Oid) -> Element {
-    Element {
+const fn varlena_type(oid: Oid) -> ElementType {
+    ElementType {
         oid,
         length: -1,
         by_value: false,
@@ -55,10 +55,10 @@ pub fn jsons<'a, 'v>(
 /// Builds a one-dimensional array in `memory`.
 ///
 /// # Safety
-/// Every value is NULL or has the type that `element` describes.
+/// Every value is NULL or has the type that `element_type` describes.
 unsafe fn construct<'a, 'v>(
     memory: Memory<'a>,
-    element: Element,
+    element_type: ElementType,
     values: impl Iterator<Item = Value<'v>>,
 ) -> Array<'a> {
     let (mut datums, mut nulls): (Vec<Datum>, Vec<bool>) = values
@@ -67,7 +67,7 @@ unsafe fn construct<'a, 'v>(
             (datum.unwrap_or(Datum::null()), datum.is_none())
         })
         .unzip();
-    let (mut count, mut first) = (i32::try_from(datums.len()).unwrap_or(i32::MAX), 1);
+    let (mut count, mut lower_bound) = (i32::try_from(datums.len()).unwrap_or(i32::MAX), 1);
     // SAFETY: the caller guarantees the element type. Both vectors have `count` entries, and the array is allocated
     // in a context that outlives `'a`.
     memory.switch_to(|| unsafe {
@@ -76,11 +76,11 @@ unsafe fn construct<'a, 'v>(
             nulls.as_mut_ptr(),
             1,
             &mut count,
-            &mut first,
-            element.oid,
-            element.length,
-            element.by_value,
-            element.alignment,
+            &mut lower_bound,
+            element_type.oid,
+            element_type.length,
+            element_type.by_value,
+            element_type.alignment,
         );
         Array::from_varlena(values::plain_varlena(Datum::from(array)))
     })
@@ -128,7 +128,7 @@ pub unsafe fn read_bigints<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {
 unsafe fn deconstruct<'a, T>(
     memory: Memory<'a>,
     datum: Datum,
-    element: Element,
+    element_type: ElementType,
     read: impl Fn(Datum) -> T,
 ) -> List<T> {
     let (mut datums, mut nulls) = (core::ptr::null_mut::<Datum>(), core::ptr::null_mut());
@@ -141,10 +141,10 @@ unsafe fn deconstruct<'a, T>(
         memory.switch_to(|| {
             pg_sys::deconstruct_array(
                 array,
-                element.oid,
-                element.length,
-                element.by_value,
-                element.alignment,
+                element_type.oid,
+                element_type.length,
+                element_type.by_value,
+                element_type.alignment,
                 &mut datums,
                 &mut nulls,
                 &mut count,

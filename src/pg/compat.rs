@@ -55,18 +55,18 @@ pub unsafe fn index_beginscan(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
     snapshot: pg_sys::Snapshot,
-    keys: i32,
+    key_count: i32,
 ) -> pg_sys::IndexScanDesc {
     // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
     // scan.
     unsafe {
         // No flags: the scan does not promise to be read-only, because the call may go on to write the row.
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17", feature = "pg18")))]
-        return unguarded::index_beginscan(table, index, snapshot, null_mut(), keys, 0, 0);
+        return unguarded::index_beginscan(table, index, snapshot, null_mut(), key_count, 0, 0);
         #[cfg(feature = "pg18")]
-        return unguarded::index_beginscan(table, index, snapshot, null_mut(), keys, 0);
+        return unguarded::index_beginscan(table, index, snapshot, null_mut(), key_count, 0);
         #[cfg(any(feature = "pg15", feature = "pg16", feature = "pg17"))]
-        return unguarded::index_beginscan(table, index, snapshot, keys, 0);
+        return unguarded::index_beginscan(table, index, snapshot, key_count, 0);
     }
 }
 
@@ -86,13 +86,13 @@ pub fn standard_conforming_strings() -> bool {
 }
 
 /// A tree walker callback; it returns true to stop the walk.
-type Visit = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool;
+type Walker = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool;
 
-/// Visits the direct children of an expression node or a query, and passes `context` to `visit`.
+/// Calls `walker` with `context` for each direct child of an expression or query. Returns true as soon as it does.
 ///
 /// # Safety
 /// `node` points to a valid expression node or Query.
-pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit, context: *mut c_void) -> bool {
+pub unsafe fn walk(node: *mut pg_sys::Node, walker: Walker, context: *mut c_void) -> bool {
     #[cfg(feature = "pg15")]
     use pg_sys::{expression_tree_walker, query_tree_walker};
     #[cfg(not(feature = "pg15"))]
@@ -103,9 +103,9 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit, context: *mut c_void) 
     // SAFETY: the caller guarantees a valid node, whose tag identifies its type.
     unsafe {
         if (*node).type_ == pg_sys::NodeTag::T_Query {
-            query_tree_walker(node.cast(), Some(visit), context, 0)
+            query_tree_walker(node.cast(), Some(walker), context, 0)
         } else {
-            expression_tree_walker(node, Some(visit), context)
+            expression_tree_walker(node, Some(walker), context)
         }
     }
 }
@@ -115,12 +115,12 @@ pub unsafe fn walk(node: *mut pg_sys::Node, visit: Visit, context: *mut c_void) 
 /// # Safety
 /// The server is not in recovery.
 pub unsafe fn log_noop() {
-    static NOTHING: u8 = 0;
-    let nothing = &raw const NOTHING;
+    static PAYLOAD: u8 = 0;
+    let payload = &raw const PAYLOAD;
     // SAFETY: the caller guarantees that recovery has ended, and XLogInsert only reads the byte.
     unsafe {
         pg_sys::XLogBeginInsert();
-        pg_sys::XLogRegisterData(nothing.cast_mut().cast(), 1);
+        pg_sys::XLogRegisterData(payload.cast_mut().cast(), 1);
         pg_sys::XLogInsert(pg_sys::RmgrIds::RM_XLOG_ID as u8, pg_sys::XLOG_NOOP as u8);
     }
 }
@@ -158,12 +158,12 @@ pub fn check_execute(function: pg_sys::Oid) {
     unsafe {
         let user = pg_sys::GetUserId();
         let schema = pg_sys::get_func_namespace(function);
-        let usage = check_usage(user, schema);
-        let execute = pg_sys::ACL_EXECUTE.into();
+        let usage = schema_usage_aclcheck(user, schema);
+        let mode = pg_sys::ACL_EXECUTE.into();
         #[cfg(feature = "pg15")]
-        let execute = pg_sys::pg_proc_aclcheck(function, user, execute);
+        let execute = pg_sys::pg_proc_aclcheck(function, user, mode);
         #[cfg(not(feature = "pg15"))]
-        let execute = pg_sys::object_aclcheck(pg_sys::ProcedureRelationId, function, user, execute);
+        let execute = pg_sys::object_aclcheck(pg_sys::ProcedureRelationId, function, user, mode);
         if usage != pg_sys::AclResult::ACLCHECK_OK {
             let name = pg_sys::get_namespace_name(schema);
             pg_sys::aclcheck_error(usage, pg_sys::ObjectType::OBJECT_SCHEMA, name);
@@ -188,18 +188,18 @@ pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
 
 /// Whether a role has USAGE on a schema.
 pub fn may_use_schema(role: pg_sys::Oid, schema: pg_sys::Oid) -> bool {
-    check_usage(role, schema) == pg_sys::AclResult::ACLCHECK_OK
+    schema_usage_aclcheck(role, schema) == pg_sys::AclResult::ACLCHECK_OK
 }
 
 #[allow(clippy::useless_conversion)]
-fn check_usage(role: pg_sys::Oid, schema: pg_sys::Oid) -> pg_sys::AclResult::Type {
-    let usage = pg_sys::ACL_USAGE.into();
+fn schema_usage_aclcheck(role: pg_sys::Oid, schema: pg_sys::Oid) -> pg_sys::AclResult::Type {
+    let mode = pg_sys::ACL_USAGE.into();
     // SAFETY: reads the system caches.
     unsafe {
         #[cfg(feature = "pg15")]
-        return pg_sys::pg_namespace_aclcheck(schema, role, usage);
+        return pg_sys::pg_namespace_aclcheck(schema, role, mode);
         #[cfg(not(feature = "pg15"))]
-        return pg_sys::object_aclcheck(pg_sys::NamespaceRelationId, schema, role, usage);
+        return pg_sys::object_aclcheck(pg_sys::NamespaceRelationId, schema, role, mode);
     }
 }
 
@@ -326,31 +326,34 @@ pub unsafe fn columns<'d>(descriptor: pg_sys::TupleDesc) -> &'d [pg_sys::FormDat
     }
 }
 
-/// Defines an `ExecutorCheckPerms_hook` that passes the range table to `$asked`.
+/// Defines an `ExecutorCheckPerms_hook` that passes the range table to `$callback`.
 #[cfg(any(test, feature = "pg_test"))]
 macro_rules! check_permissions_hook {
-    ($name:ident, $asked:path) => {
+    ($name:ident, $callback:path) => {
         #[cfg(feature = "pg15")]
-        unsafe extern "C-unwind" fn $name(entries: *mut pgrx::pg_sys::List, _raises: bool) -> bool {
-            $asked(entries)
+        unsafe extern "C-unwind" fn $name(
+            range_table: *mut pgrx::pg_sys::List,
+            _ereport_on_violation: bool,
+        ) -> bool {
+            $callback(range_table)
         }
         #[cfg(not(feature = "pg15"))]
         unsafe extern "C-unwind" fn $name(
-            entries: *mut pgrx::pg_sys::List,
+            range_table: *mut pgrx::pg_sys::List,
             _permissions: *mut pgrx::pg_sys::List,
-            _raises: bool,
+            _ereport_on_violation: bool,
         ) -> bool {
-            $asked(entries)
+            $callback(range_table)
         }
     };
 }
 #[cfg(any(test, feature = "pg_test"))]
 pub(crate) use check_permissions_hook;
 
-/// Defines a `planner_hook` that passes the statement's text to `$before`, and then plans the statement.
+/// Defines a `planner_hook` that passes the statement's text to `$callback`, and then plans the statement.
 #[cfg(any(test, feature = "pg_test"))]
 macro_rules! planner_hook {
-    ($name:ident, $before:path) => {
+    ($name:ident, $callback:path) => {
         unsafe extern "C-unwind" fn $name(
             query: *mut pgrx::pg_sys::Query,
             text: *const core::ffi::c_char,
@@ -367,7 +370,7 @@ macro_rules! planner_hook {
             // SAFETY: the server calls this hook, and the arguments are those that it passed.
             unsafe {
                 pgrx::pg_sys::panic::pgrx_extern_c_guard(|| {
-                    $before(text);
+                    $callback(text);
                     pgrx::pg_sys::standard_planner(
                         query,
                         text,

@@ -22,6 +22,7 @@ unsafe extern "C-unwind" {
 
 /// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
 pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
+    /// The error context callback. Adds a line with the subject's scope, operation and request key, if they are set.
     unsafe extern "C-unwind" fn name_subject(subject: *mut c_void) {
         // SAFETY: `with_subject` passed a reference that it holds for as long as the callback is registered.
         let Some(identity) = unsafe { &*subject.cast::<Subject<'_>>() }.get() else {
@@ -38,11 +39,8 @@ pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
             }
         }
     }
-    with_callback(
-        name_subject,
-        core::ptr::from_ref(subject).cast_mut().cast(),
-        body,
-    )
+    let argument = core::ptr::from_ref(subject).cast_mut().cast();
+    with_callback(name_subject, argument, body)
 }
 
 /// Runs `body` with an error context callback, which the server calls with `argument` for each error and message.
@@ -70,7 +68,7 @@ pub(super) fn with_callback<T>(
     body()
 }
 
-/// Writes the same line as the SQL edition's `idempotency_key_error()`.
+/// Writes the scope, operation and request key as a context line, like the SQL edition's `idempotency_key_error()`.
 fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()> {
     let labels = ["idempotency scope ", ", operation ", ", key "];
     for (label, value) in labels.into_iter().zip(identity) {
@@ -92,10 +90,11 @@ fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()>
 /// Writes the first characters of `text` as a JSON string in ASCII. A line break could forge another line of a log, and
 /// a character that the client's encoding lacks would replace the error with a conversion error.
 fn write_text(line: &mut impl Write, text: &[u8]) -> io::Result<()> {
-    let start = &text[..text.len().min(4 * MAX_SHOWN_CHARACTERS)];
-    let start = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let end = start.char_indices().nth(MAX_SHOWN_CHARACTERS);
-    let shown = end.map_or(start, |(end, _)| &start[..end]);
+    // A character takes at most four bytes. If the prefix ends inside a character, that fragment is dropped.
+    let bytes = &text[..text.len().min(4 * MAX_SHOWN_CHARACTERS)];
+    let prefix = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let first_omitted = prefix.char_indices().nth(MAX_SHOWN_CHARACTERS);
+    let shown = first_omitted.map_or(prefix, |(end, _)| &prefix[..end]);
     line.write_all(b"\"")?;
     for unit in shown.encode_utf16() {
         match u8::try_from(unit) {

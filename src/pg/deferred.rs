@@ -7,7 +7,7 @@
 
 use crate::pg::errors::{self, ErrorReport, RaisedError};
 use crate::pg::memory::allocator;
-use crate::pg::syscache::{attribute, cells, name as text};
+use crate::pg::syscache::{attribute, cells, copy_cstring};
 use crate::pg::unguarded;
 use core::cell::Cell;
 use core::ffi::c_char;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 thread_local! {
     static RUNS_AS: Cell<RunsAs> = const { Cell::new(RunsAs::Caller) };
     /// The previous `ExecutorFinish_hook`, installed by another module.
-    static NEXT: Cell<pg_sys::ExecutorFinish_hook_type> = const { Cell::new(None) };
+    static PREVIOUS_HOOK: Cell<pg_sys::ExecutorFinish_hook_type> = const { Cell::new(None) };
 }
 
 /// The C function in PostgreSQL that rejects deferred triggers during a security-restricted operation.
@@ -39,41 +39,41 @@ enum RunsAs {
 }
 
 /// Restores the previous value of `RUNS_AS` when dropped, including during unwinding.
-struct Restore(RunsAs);
+struct RestoreRunsAs(RunsAs);
 
-impl Drop for Restore {
+impl Drop for RestoreRunsAs {
     fn drop(&mut self) {
         RUNS_AS.set(self.0);
     }
 }
 
-fn within<T>(runs_as: RunsAs, f: impl FnOnce() -> T) -> T {
-    let _restore = Restore(RUNS_AS.replace(runs_as));
+fn with_runs_as<T>(runs_as: RunsAs, f: impl FnOnce() -> T) -> T {
+    let _restore = RestoreRunsAs(RUNS_AS.replace(runs_as));
     f()
 }
 
 /// Runs `f`, and rejects the unsafe deferred triggers that its statements queue, as the module documentation describes.
 /// Call this function after switching to another role.
 pub fn with_trigger_check<T>(f: impl FnOnce() -> T) -> T {
-    within(RunsAs::Switched, f)
+    with_runs_as(RunsAs::Switched, f)
 }
 
 /// Installs the `ExecutorFinish_hook`. Called once per backend.
 pub fn install_hook() {
     // SAFETY: the hook lives as long as the library, which is never unloaded.
     unsafe {
-        NEXT.set(pg_sys::ExecutorFinish_hook);
+        PREVIOUS_HOOK.set(pg_sys::ExecutorFinish_hook);
         pg_sys::ExecutorFinish_hook = Some(finish);
     }
 }
 
-// This hook omits `#[pg_guard]`, which would slow down every statement. A PostgreSQL error can safely `longjmp` past
-// this function, because the function owns nothing that needs dropping.
+/// The `ExecutorFinish` hook. It omits `#[pg_guard]`, which would slow down every statement. A PostgreSQL error can
+/// safely `longjmp` past this function, because the function owns nothing that needs dropping.
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
     unsafe {
         if RUNS_AS.get() == RunsAs::Caller {
-            finish_next(query);
+            call_previous_hook(query);
         } else {
             finish_guarded(query);
         }
@@ -84,31 +84,31 @@ unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
-unsafe fn finish_next(query: *mut QueryDesc) {
+unsafe fn call_previous_hook(query: *mut QueryDesc) {
     // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
     unsafe {
-        match NEXT.get() {
-            Some(next) => next(query),
+        match PREVIOUS_HOOK.get() {
+            Some(previous) => previous(query),
             None => unguarded::standard_ExecutorFinish(query),
         }
     }
 }
 
-/// The `ExecutorFinish` hook. If the statement could queue a deferred trigger without a fixed `search_path`, finishes
-/// it as a security-restricted operation, in which PostgreSQL rejects deferred triggers.
+/// Finishes a statement that runs under a switched role. If it could queue a deferred trigger without a fixed
+/// `search_path`, finishes it as a security-restricted operation, in which PostgreSQL rejects deferred triggers.
 #[pg_guard]
 unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
     allocator::with_spare_block(|| {
         let finish = || {
             // SAFETY: `query` is the valid `QueryDesc` that the server passed to the hook.
-            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| finish_next(query)) };
+            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| call_previous_hook(query)) };
         };
         // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
         let triggers = unsafe { deferrable_triggers(query) };
         if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
             return finish();
         }
-        let restricted = pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
+        let restricted_flag = pg_sys::SECURITY_RESTRICTED_OPERATION as i32;
         let mut user = pg_sys::InvalidOid;
         let mut context = 0;
         // SAFETY: reads backend-local variables.
@@ -116,30 +116,32 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         // A statement inside a trigger function does not inherit the `SECURITY_RESTRICTED_OPERATION` flag that this
         // module set for the outer statement. The inner statement gets the flag only if it could queue unsafe triggers
         // itself.
-        let outer = if RUNS_AS.get() == RunsAs::Restricted(user) {
-            context & !restricted
+        let base_context = if RUNS_AS.get() == RunsAs::Restricted(user) {
+            context & !restricted_flag
         } else {
             context
         };
-        let caller_outranks_owner = outer & restricted != 0;
+        // The `roles` module has already set the flag if the caller has privileges that the owner lacks.
+        let caller_outranks_owner = base_context & restricted_flag != 0;
         let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
-        let (runs_as, inside) = if is_safe || caller_outranks_owner {
-            (RunsAs::Switched, outer)
+        let (runs_as, new_context) = if is_safe || caller_outranks_owner {
+            (RunsAs::Switched, base_context)
         } else {
-            (RunsAs::Restricted(user), outer | restricted)
+            (RunsAs::Restricted(user), base_context | restricted_flag)
         };
-        let refusal = |raised: &RaisedError| {
+        let translate_error = |raised: &RaisedError| {
             let is_rejected = raised.sqlstate() == "42501" && raised.is_raised_in(REJECTED_IN);
             (is_rejected && !triggers.is_empty())
-                .then(|| Box::new(refusal(&triggers, caller_outranks_owner)))
+                .then(|| Box::new(rejection_error(&triggers, caller_outranks_owner)))
         };
-        let finished = || {
+        let try_finish = || {
             finish();
             Ok(())
         };
         // SAFETY: the security context is restored below, or by the abort of the (sub)transaction.
-        unsafe { pg_sys::SetUserIdAndSecContext(user, inside) };
-        if let Err(report) = within(runs_as, || errors::map_pg_error(finished, refusal)) {
+        unsafe { pg_sys::SetUserIdAndSecContext(user, new_context) };
+        let run = || errors::map_pg_error(try_finish, translate_error);
+        if let Err(report) = with_runs_as(runs_as, run) {
             errors::raise(*report);
         }
         // SAFETY: restores the user ID and security context saved above.
@@ -148,7 +150,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
 }
 
 /// A trigger that may be deferred, with the names that the error message and its hint need.
-struct Deferrable {
+struct DeferrableTrigger {
     name: String,
     table: String,
     /// The schema-qualified constraint name.
@@ -160,15 +162,15 @@ struct Deferrable {
 
 /// Builds the error for a rejected deferred trigger. It replaces the server's error, which names neither the trigger
 /// nor the table.
-fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport {
-    let concerned = |trigger: &&Deferrable| caller_outranks_owner || !trigger.has_search_path;
-    let concerned: Vec<&Deferrable> = triggers.iter().filter(concerned).collect();
-    let functions: BTreeSet<&str> = concerned
+fn rejection_error(triggers: &[DeferrableTrigger], caller_outranks_owner: bool) -> ErrorReport {
+    let is_unsafe = |t: &&DeferrableTrigger| caller_outranks_owner || !t.has_search_path;
+    let rejected: Vec<&DeferrableTrigger> = triggers.iter().filter(is_unsafe).collect();
+    let functions: BTreeSet<&str> = rejected
         .iter()
         .filter_map(|trigger| trigger.function.as_deref())
         .collect();
     let hint = if caller_outranks_owner || functions.is_empty() {
-        let names: Vec<&str> = concerned.iter().map(|t| t.constraint.as_str()).collect();
+        let names: Vec<&str> = rejected.iter().map(|t| t.constraint.as_str()).collect();
         let names = names.join(", ");
         format!("Make the trigger fire immediately: SET CONSTRAINTS {names} IMMEDIATE;")
     } else {
@@ -182,7 +184,7 @@ fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport 
     } else {
         "At COMMIT the trigger would run with the caller's search_path."
     };
-    let (name, table) = concerned.first().map_or(("", ""), |t| (&t.name, &t.table));
+    let (name, table) = rejected.first().map_or(("", ""), |t| (&t.name, &t.table));
     let message =
         format!("trigger \"{name}\" of table \"{table}\" cannot be deferred in this call");
     ErrorReport::new("42501", message)
@@ -194,20 +196,20 @@ fn refusal(triggers: &[Deferrable], caller_outranks_owner: bool) -> ErrorReport 
 ///
 /// # Safety
 /// `query` is between ExecutorRun and ExecutorEnd.
-unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
+unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<DeferrableTrigger> {
     let mut triggers = Vec::new();
     let mut seen = Vec::new();
     // SAFETY: the caller guarantees a live executor state. Both lists contain ResultRelInfo pointers, one for each
     // table that the statement has modified.
     unsafe {
         let state = &*(*query).estate;
-        let changed = cells(state.es_opened_result_relations)
+        let targets = cells(state.es_opened_result_relations)
             .chain(cells(state.es_tuple_routing_result_relations));
-        let changed: Vec<*mut ResultRelInfo> = changed.map(|cell| cell.ptr_value.cast()).collect();
-        let may_cascade = may_cascade(query, &changed);
-        for changed in changed {
-            let table = (*changed).ri_RelationDesc;
-            collect(table, may_cascade, &mut seen, &mut triggers);
+        let targets: Vec<*mut ResultRelInfo> = targets.map(|cell| cell.ptr_value.cast()).collect();
+        let may_cascade = may_cascade(query, &targets);
+        for target in targets {
+            let table = (*target).ri_RelationDesc;
+            collect_deferrable(table, may_cascade, &mut seen, &mut triggers);
         }
     }
     triggers
@@ -217,71 +219,73 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<Deferrable> {
 /// tables. If not, the caller need not open those tables, and avoids waiting for their locks.
 ///
 /// # Safety
-/// `query` is between ExecutorRun and ExecutorEnd, and `changed` contains its result relations.
-unsafe fn may_cascade(query: *mut QueryDesc, changed: &[*mut ResultRelInfo]) -> bool {
+/// `query` is between ExecutorRun and ExecutorEnd, and `targets` contains its result relations.
+unsafe fn may_cascade(query: *mut QueryDesc, targets: &[*mut ResultRelInfo]) -> bool {
     // SAFETY: the caller guarantees that the executor state and the result relations of `query` are still valid.
-    let has_changed_key = |&changed: &*mut ResultRelInfo| unsafe {
-        let table = (*changed).ri_RelationDesc;
-        let updated = pg_sys::ExecGetUpdatedCols(changed, (*query).estate);
-        let description = (*table).trigdesc;
-        if updated.is_null() || !all(description).iter().any(|t| follows_key(t.tgfoid)) {
+    let has_changed_key = |&target: &*mut ResultRelInfo| unsafe {
+        let table = (*target).ri_RelationDesc;
+        let updated = pg_sys::ExecGetUpdatedCols(target, (*query).estate);
+        let trigdesc = (*table).trigdesc;
+        let acts_on_update = |trigger: &Trigger| changes_rows_on_update(trigger.tgfoid);
+        if updated.is_null() || !triggers_of(trigdesc).iter().any(acts_on_update) {
             return false;
         }
         let key = pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY;
-        (*description).trig_update_before_row
+        // A BEFORE UPDATE trigger can change a key column that the statement does not assign.
+        (*trigdesc).trig_update_before_row
             || pg_sys::bms_overlap(updated, pg_sys::RelationGetIndexAttrBitmap(table, key))
     };
     // SAFETY: `query` and its plan are valid until the statement ends.
     let (operation, plan) = unsafe { ((*query).operation, &*(*query).plannedstmt) };
     let may_delete = !matches!(operation, CmdType::CMD_INSERT | CmdType::CMD_UPDATE);
-    may_delete || plan.hasModifyingCTE || changed.iter().any(has_changed_key)
+    may_delete || plan.hasModifyingCTE || targets.iter().any(has_changed_key)
 }
 
 /// The triggers of a relation.
 ///
 /// # Safety
-/// `description` is null or outlives the returned slice.
-unsafe fn all<'t>(description: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
-    if description.is_null() {
+/// `trigdesc` is null or outlives the returned slice.
+unsafe fn triggers_of<'t>(trigdesc: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
+    if trigdesc.is_null() {
         return &[];
     }
-    // SAFETY: the caller guarantees that `description` outlives the slice. Its array has `numtriggers` elements and is
+    // SAFETY: the caller guarantees that `trigdesc` outlives the slice. Its array has `numtriggers` elements and is
     // not empty.
-    unsafe { slice::from_raw_parts((*description).triggers, (*description).numtriggers as usize) }
+    unsafe { slice::from_raw_parts((*trigdesc).triggers, (*trigdesc).numtriggers as usize) }
 }
 
-/// Appends to `into` the deferrable triggers of `table`, except those that [`is_harmless`] accepts. If `may_cascade` is
-/// true, also visits the tables that foreign key actions on `table` can change. `seen` lists the visited tables.
+/// Appends to `found` the deferrable triggers of `table`, except those that [`is_harmless`] accepts. If `may_cascade`
+/// is true, also visits the tables that foreign key actions on `table` can change. `seen` lists the visited tables.
 ///
 /// # Safety
 /// The table is open.
-unsafe fn collect(
+unsafe fn collect_deferrable(
     table: pg_sys::Relation,
     may_cascade: bool,
     seen: &mut Vec<Oid>,
-    into: &mut Vec<Deferrable>,
+    found: &mut Vec<DeferrableTrigger>,
 ) {
     // SAFETY: the caller guarantees that the table is open. The triggers are copied, because a catalog lookup may
     // rebuild the relation's cache entry.
     unsafe {
         let oid = (*table).rd_id;
-        let cascades = |trigger: &Trigger| may_cascade && changes_other_rows(trigger.tgfoid);
+        let cascades = |trigger: &Trigger| may_cascade && changes_referencing_rows(trigger.tgfoid);
         // Most tables have no deferrable or cascading trigger, so check before copying.
-        let matters = |trigger: &Trigger| trigger.tgdeferrable || cascades(trigger);
-        if seen.contains(&oid) || !all((*table).trigdesc).iter().any(matters) {
+        let is_relevant = |trigger: &Trigger| trigger.tgdeferrable || cascades(trigger);
+        if seen.contains(&oid) || !triggers_of((*table).trigdesc).iter().any(is_relevant) {
             return;
         }
         seen.push(oid);
-        for trigger in all(pg_sys::CopyTriggerDesc((*table).trigdesc)) {
+        for trigger in triggers_of(pg_sys::CopyTriggerDesc((*table).trigdesc)) {
             if trigger.tgdeferrable && !is_harmless(trigger) {
-                into.push(Deferrable::lookup(oid, trigger));
+                found.push(DeferrableTrigger::lookup(oid, trigger));
             }
             if cascades(trigger) {
                 let lock = pg_sys::AccessShareLock as i32;
-                let other = pg_sys::try_relation_open(trigger.tgconstrrelid, lock);
-                if !other.is_null() {
-                    collect(other, may_cascade, seen, into);
-                    pg_sys::relation_close(other, pg_sys::NoLock as i32);
+                let referencing = pg_sys::try_relation_open(trigger.tgconstrrelid, lock);
+                if !referencing.is_null() {
+                    collect_deferrable(referencing, may_cascade, seen, found);
+                    pg_sys::relation_close(referencing, pg_sys::NoLock as i32);
                 }
             }
         }
@@ -293,10 +297,10 @@ unsafe fn collect(
 fn is_harmless(trigger: &Trigger) -> bool {
     trigger.tgfoid.to_u32() < pg_sys::FirstNormalObjectId
         && !(trigger.tgfoid.to_u32() == pg_sys::F_UNIQUE_KEY_RECHECK
-            && has_expressions(trigger.tgconstrindid))
+            && has_expression_or_predicate(trigger.tgconstrindid))
 }
 
-fn has_expressions(index: Oid) -> bool {
+fn has_expression_or_predicate(index: Oid) -> bool {
     let columns = [
         pg_sys::Anum_pg_index_indexprs,
         pg_sys::Anum_pg_index_indpred,
@@ -308,17 +312,17 @@ fn has_expressions(index: Oid) -> bool {
 
 /// Whether a foreign key's trigger function changes the referencing rows. Such a trigger is never deferred, but it can
 /// queue deferred triggers on the referencing table.
-fn changes_other_rows(function: Oid) -> bool {
-    let of_deleted = [
+fn changes_referencing_rows(function: Oid) -> bool {
+    let delete_actions = [
         pg_sys::F_RI_FKEY_CASCADE_DEL,
         pg_sys::F_RI_FKEY_SETNULL_DEL,
         pg_sys::F_RI_FKEY_SETDEFAULT_DEL,
     ];
-    follows_key(function) || of_deleted.contains(&function.to_u32())
+    changes_rows_on_update(function) || delete_actions.contains(&function.to_u32())
 }
 
 /// Whether a foreign key's trigger function changes the referencing rows when the key is updated.
-fn follows_key(function: Oid) -> bool {
+fn changes_rows_on_update(function: Oid) -> bool {
     [
         pg_sys::F_RI_FKEY_CASCADE_UPD,
         pg_sys::F_RI_FKEY_SETNULL_UPD,
@@ -327,7 +331,7 @@ fn follows_key(function: Oid) -> bool {
     .contains(&function.to_u32())
 }
 
-impl Deferrable {
+impl DeferrableTrigger {
     /// Looks up the names of a trigger's constraint, table and function.
     ///
     /// # Safety
@@ -341,7 +345,7 @@ impl Deferrable {
                 if schema.is_null() || name.is_null() {
                     return String::new();
                 }
-                text(pg_sys::quote_qualified_identifier(schema, name))
+                copy_cstring(pg_sys::quote_qualified_identifier(schema, name))
             };
             let function = trigger.tgfoid;
             let constraint = pg_sys::get_constraint_name(trigger.tgconstraint);
@@ -349,9 +353,9 @@ impl Deferrable {
                 let schema = pg_sys::get_func_namespace(function);
                 qualified(schema, pg_sys::get_func_name(function)) + "()"
             };
-            Deferrable {
-                name: text(constraint),
-                table: text(pg_sys::get_rel_name(table)),
+            DeferrableTrigger {
+                name: copy_cstring(constraint),
+                table: copy_cstring(pg_sys::get_rel_name(table)),
                 constraint: qualified(pg_sys::get_rel_namespace(table), constraint),
                 function: (!trigger.tgisinternal).then(function_name),
                 has_search_path: has_search_path(function),
@@ -367,6 +371,7 @@ fn has_search_path(function: Oid) -> bool {
         // SAFETY: `proconfig` is a `text[]`, and is copied while its cache row is pinned.
         unsafe { Vec::<Option<String>>::from_datum(value, false) }
     });
-    let mut settings = settings.flatten().into_iter().flatten().flatten();
-    settings.any(|setting| setting.starts_with("search_path="))
+    let settings = settings.flatten().unwrap_or_default();
+    let is_search_path = |setting: &String| setting.starts_with("search_path=");
+    settings.iter().flatten().any(is_search_path)
 }

@@ -49,8 +49,10 @@ impl Level {
             Durability::Session => SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF,
             Durability::Synchronous => SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_FLUSH,
         };
+        if is_standby {
+            return None;
+        }
         Some(match setting.max(minimum) {
-            _ if is_standby => return None,
             SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF => return None,
             SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH => Level::LocalFlush,
             _ if !standbys::are_required() => Level::LocalFlush,
@@ -64,6 +66,7 @@ impl Level {
         })
     }
 
+    /// Whether WAL is durable at this level up to `lsn`.
     fn has_reached(self, lsn: XLogRecPtr) -> bool {
         match self {
             Level::LocalFlush => wal::flush_position() >= lsn,
@@ -95,17 +98,19 @@ thread_local! {
 }
 
 impl Cache {
+    /// Extends `durable` as far as possible without waiting, and makes a new candidate if none is pending.
     fn advance(&mut self, level: Level, next_xid: u64) {
-        self.promote(level);
+        self.promote_candidate(level);
         if self.candidate.is_none() {
             // Take the snapshot first, so that every commit visible in the snapshot precedes the WAL position.
             let horizon = Horizon::now(next_xid);
             self.candidate = Some((horizon, wal::insert_position()));
-            self.promote(level);
+            self.promote_candidate(level);
         }
     }
 
-    fn promote(&mut self, level: Level) {
+    /// Replaces `durable` with the candidate, if WAL is durable at `level` up to its position.
+    fn promote_candidate(&mut self, level: Level) {
         if let Some((horizon, _)) = self.candidate.take_if(|(_, lsn)| level.has_reached(*lsn)) {
             self.durable = horizon;
         }

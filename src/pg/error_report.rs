@@ -42,12 +42,13 @@ impl ErrorReport {
         self
     }
 
-    pub fn more_detail(mut self, more: &str) -> Self {
+    /// Appends a sentence to DETAIL.
+    pub fn more_detail(mut self, sentence: &str) -> Self {
         let detail = self.detail.get_or_insert_default();
         if !detail.is_empty() {
             detail.push(' ');
         }
-        detail.push_str(more);
+        detail.push_str(sentence);
         self
     }
 }
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn details_are_sentences_one_after_the_other() {
+    fn more_detail_appends_a_sentence() {
         let detail = |report: ErrorReport| report.more_detail("More.").detail;
         let plain = ErrorReport::new("22023", "wrong");
         assert_eq!(detail(plain).as_deref(), Some("More."));

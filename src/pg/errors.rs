@@ -27,13 +27,13 @@ pub fn raise(report: ErrorReport) -> ! {
     unsafe {
         let data = pg_sys::palloc0(size_of::<pg_sys::ErrorData>()).cast::<pg_sys::ErrorData>();
         (*data).elevel = PgLogLevel::ERROR as c_int;
-        (*data).sqlerrcode = encode(report.sqlstate);
-        (*data).message = copy(Some(&report.message));
-        (*data).detail = copy(report.detail.as_deref());
-        (*data).hint = copy(report.hint.as_deref());
-        (*data).constraint_name = copy(report.constraint);
-        (*data).schema_name = copy(report.schema.as_deref());
-        (*data).table_name = copy(report.table);
+        (*data).sqlerrcode = encode_sqlstate(report.sqlstate);
+        (*data).message = to_palloc_string(Some(&report.message));
+        (*data).detail = to_palloc_string(report.detail.as_deref());
+        (*data).hint = to_palloc_string(report.hint.as_deref());
+        (*data).constraint_name = to_palloc_string(report.constraint);
+        (*data).schema_name = to_palloc_string(report.schema.as_deref());
+        (*data).table_name = to_palloc_string(report.table);
         drop(report);
         pg_sys::ThrowErrorData(data);
     }
@@ -63,20 +63,21 @@ pub fn warning_with_hint(message: &str, detail: &str, hint: &str) {
 }
 
 /// Encodes a SQLSTATE as an integer with six bits per character, like `MAKE_SQLSTATE`.
-fn encode(sqlstate: &str) -> c_int {
+fn encode_sqlstate(sqlstate: &str) -> c_int {
     sqlstate.bytes().rev().fold(0, |packed, c| {
         (packed << 6) | (c_int::from(c) - c_int::from(b'0')) & 0x3F
     })
 }
 
-/// The reverse of [`encode`].
-fn decode(packed: c_int) -> String {
+/// The reverse of [`encode_sqlstate`].
+fn decode_sqlstate(packed: c_int) -> String {
     (0..5)
         .map(|n| (((packed >> (6 * n)) & 0x3F) as u8 + b'0') as char)
         .collect()
 }
 
-fn copy(text: Option<&str>) -> *mut c_char {
+/// Copies a text into the current memory context as a C string. `None` becomes a null pointer.
+fn to_palloc_string(text: Option<&str>) -> *mut c_char {
     let Some(text) = text else {
         return core::ptr::null_mut();
     };
@@ -110,7 +111,7 @@ impl RaisedError {
 
     /// The SQLSTATE, as five characters.
     pub fn sqlstate(&self) -> String {
-        decode(self.data().sqlerrcode)
+        decode_sqlstate(self.data().sqlerrcode)
     }
 
     pub fn message(&self) -> Option<Cow<'_, str>> {
@@ -133,18 +134,16 @@ impl RaisedError {
 
     /// Whether the error is `query_canceled` (57014), caused by a cancel request or a timeout.
     pub fn is_cancel(&self) -> bool {
-        self.data().sqlerrcode == encode("57014")
+        self.data().sqlerrcode == encode_sqlstate("57014")
     }
 
     /// The constraint's name, if this is a unique violation in `schema`.`table`.
     pub fn unique_violation_of(&self, schema: &str, table: &str) -> Option<Cow<'_, str>> {
         let data = self.data();
-        let same = |field: *const c_char, name: &str| self.field(field).as_deref() == Some(name);
-        (data.sqlerrcode == encode("23505")
-            && same(data.schema_name, schema)
-            && same(data.table_name, table))
-        .then(|| self.field(data.constraint_name))
-        .flatten()
+        let is_match = data.sqlerrcode == encode_sqlstate("23505")
+            && self.field(data.schema_name).as_deref() == Some(schema)
+            && self.field(data.table_name).as_deref() == Some(table);
+        is_match.then(|| self.field(data.constraint_name)).flatten()
     }
 
     /// Rethrows the error with all its fields.
@@ -176,6 +175,7 @@ pub fn map_pg_error<T, E>(
     let translate = AssertUnwindSafe(translate);
     PgTryBuilder::new(AssertUnwindSafe(f))
         .catch_others(move |cause| {
+            // Makes the closure capture the `AssertUnwindSafe` wrapper, instead of only its field.
             let translate = &translate;
             if matches!(cause, CaughtError::PostgresError(_)) {
                 // SAFETY: this closure runs while a PostgreSQL error is being caught, as `RaisedError::copy` requires.
@@ -190,14 +190,18 @@ pub fn map_pg_error<T, E>(
 
 #[cfg(test)]
 mod tests {
+    use super::{decode_sqlstate, encode_sqlstate};
 
     #[test]
-    fn a_sqlstate_is_packed_as_postgres_packs_it() {
-        assert_eq!(super::encode("00000"), 0);
-        assert_eq!(super::encode("22023"), 2 + (2 << 6) + (2 << 18) + (3 << 24));
-        assert_eq!(super::encode("P0001"), (80 - 48) + (1 << 24));
+    fn sqlstate_encoding_matches_make_sqlstate() {
+        assert_eq!(encode_sqlstate("00000"), 0);
+        assert_eq!(
+            encode_sqlstate("22023"),
+            2 + (2 << 6) + (2 << 18) + (3 << 24)
+        );
+        assert_eq!(encode_sqlstate("P0001"), (80 - 48) + (1 << 24));
         for sqlstate in ["00000", "22023", "P0001", "40P01", "XX000", "ZZ999"] {
-            assert_eq!(super::decode(super::encode(sqlstate)), sqlstate);
+            assert_eq!(decode_sqlstate(encode_sqlstate(sqlstate)), sqlstate);
         }
     }
 }

@@ -21,16 +21,16 @@ use pgrx::pg_sys;
 /// builder. They are, in order: a header with the member count, the key's entry, the value's entry, the key's text, and
 /// the number aligned to four bytes. A test compares the result with the server's.
 pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'a> {
-    const ENTRIES: usize = VARLENA_HEADER + size_of::<u32>();
-    const KEY: usize = ENTRIES + 2 * size_of::<u32>();
-    let value = (KEY + name.len()).next_multiple_of(size_of::<u32>());
+    const ENTRIES_OFFSET: usize = VARLENA_HEADER + size_of::<u32>();
+    const KEY_OFFSET: usize = ENTRIES_OFFSET + 2 * size_of::<u32>();
+    let value_offset = (KEY_OFFSET + name.len()).next_multiple_of(size_of::<u32>());
     // SAFETY: all writes are within the `size` bytes allocated, and `int64_to_numeric` returns a varlena with a
     // four-byte header. The closure owns nothing that needs dropping, so an error may jump out of it.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let numeric = unguarded::int64_to_numeric(number).cast::<pg_sys::varlena>();
-            let length = pgrx::varsize_any(numeric);
-            let size = value + length;
+            let numeric_size = pgrx::varsize_any(numeric);
+            let size = value_offset + numeric_size;
             let varlena = memory.alloc_zeroed_raw(size);
             pgrx::set_varsize_4b(varlena.cast(), size as i32);
             let words = varlena.add(VARLENA_HEADER).cast::<u32>();
@@ -39,10 +39,14 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
             // length.
             *words.add(1) = pg_sys::JENTRY_ISSTRING | pg_sys::JENTRY_HAS_OFF | name.len() as u32;
             // The length in the number's entry includes the alignment padding before it.
-            let padded = size - KEY - name.len();
-            *words.add(2) = pg_sys::JENTRY_ISNUMERIC | padded as u32;
-            core::ptr::copy_nonoverlapping(name.as_ptr(), varlena.add(KEY), name.len());
-            core::ptr::copy_nonoverlapping(numeric.cast::<u8>(), varlena.add(value), length);
+            let padded_size = size - KEY_OFFSET - name.len();
+            *words.add(2) = pg_sys::JENTRY_ISNUMERIC | padded_size as u32;
+            core::ptr::copy_nonoverlapping(name.as_ptr(), varlena.add(KEY_OFFSET), name.len());
+            core::ptr::copy_nonoverlapping(
+                numeric.cast::<u8>(),
+                varlena.add(value_offset),
+                numeric_size,
+            );
             Json::from_varlena(core::slice::from_raw_parts(varlena, size))
         })
     }
@@ -51,15 +55,15 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
 /// Builds a `jsonb` value in `memory`. Calls `write` twice: first to measure the value, then to write it. Raises 54000
 /// if the value exceeds the format's limit of 256 MiB.
 pub fn build<'a>(memory: Memory<'a>, write: impl Fn(&mut Writer<'_>)) -> Json<'a> {
-    let content = Writer::run(&mut [], &write);
-    if content > write::MAX_BYTES {
+    let content_size = Writer::run(&mut [], &write);
+    if content_size > write::MAX_BYTES {
         let message = format!(
             "jsonb value to be stored exceeds the maximum of {} bytes",
             write::MAX_BYTES
         );
         errors::raise(ErrorReport::new("54000", message));
     }
-    let size = VARLENA_HEADER + content;
+    let size = VARLENA_HEADER + content_size;
     // SAFETY: the allocation is new, initialized and valid for `'a`.
     let varlena = unsafe { core::slice::from_raw_parts_mut(memory.alloc_zeroed(size), size) };
     varlena[..VARLENA_HEADER].copy_from_slice(&varlena_header(size));

@@ -6,7 +6,7 @@
 //! `tests/life/reindex_under_load.sh` and the isolation test `reindex_beside_an_abandoned_key`). Locking the table for
 //! writing before the lookup would also work, but replays would then wait for CREATE INDEX.
 
-use crate::pg::compat;
+use crate::pg::{compat, syscache};
 use pgrx::pg_sys::{self, Oid};
 
 /// Takes ACCESS SHARE on a table, until the end of the (sub)transaction.
@@ -34,7 +34,8 @@ pub fn with_read_lock<T>(table: Oid, f: impl FnOnce() -> T) -> T {
 pub fn try_with_read_lock<T>(table: Oid, f: impl FnOnce() -> T) -> Option<T> {
     let mode = pg_sys::AccessShareLock as i32;
     // SAFETY: any OID can be locked, whether or not the relation exists.
-    let result = unsafe { pg_sys::ConditionalLockRelationOid(table, mode) }.then(f)?;
+    let is_locked = unsafe { pg_sys::ConditionalLockRelationOid(table, mode) };
+    let result = is_locked.then(f)?;
     // SAFETY: releases the lock taken above, once. After an error the abort releases it.
     unsafe { pg_sys::UnlockRelationOid(table, mode) };
     Some(result)
@@ -46,18 +47,20 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     // A read locks indexes in the same mode as their table: ACCESS SHARE for a SELECT, and ROW SHARE for a foreign key
     // check.
     let modes = [pg_sys::AccessShareLock as i32, pg_sys::RowShareLock as i32];
-    let free: Vec<(Oid, i32)> = indexes(table)
+    let not_held: Vec<(Oid, i32)> = index_oids(table)
         .into_iter()
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
         .collect();
     // Closing a cursor transfers its locks to the transaction's resource owner, and `LockRelease` releases only locks
     // of the current resource owner. Running `f` under the transaction's owner puts all index locks under one owner.
-    let owner = ResourceOwnerGuard::of_transaction();
+    let owner = ResourceOwnerGuard::switch_to_transaction();
     let result = f();
-    for (index, mode) in free {
+    for (index, mode) in not_held {
+        let tag = lock_tag(index);
+        // `f` may have taken the lock several times, and each `LockRelease` releases it once.
         // SAFETY: `f` took the lock under the current resource owner, which `LockRelease` requires.
-        while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag(index), mode, false) } {}
+        while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag, mode, false) } {}
     }
     drop(owner);
     result
@@ -67,13 +70,13 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
 struct ResourceOwnerGuard(pg_sys::ResourceOwner);
 
 impl ResourceOwnerGuard {
-    fn of_transaction() -> Self {
+    fn switch_to_transaction() -> Self {
         // SAFETY: the variables are backend-local, and CurTransactionResourceOwner lives as long as the
         // (sub)transaction.
         unsafe {
-            let before = ResourceOwnerGuard(pg_sys::CurrentResourceOwner);
+            let guard = ResourceOwnerGuard(pg_sys::CurrentResourceOwner);
             pg_sys::CurrentResourceOwner = pg_sys::CurTransactionResourceOwner;
-            before
+            guard
         }
     }
 }
@@ -86,7 +89,7 @@ impl Drop for ResourceOwnerGuard {
 }
 
 /// The OIDs of a table's indexes. The caller must have locked the table.
-fn indexes(table: Oid) -> Vec<Oid> {
+fn index_oids(table: Oid) -> Vec<Oid> {
     // SAFETY: the caller has locked the table. The index list is a copy, and is null if the table has no indexes.
     unsafe {
         let relation = pg_sys::try_relation_open(table, pg_sys::NoLock as i32);
@@ -94,10 +97,7 @@ fn indexes(table: Oid) -> Vec<Oid> {
             return Vec::new();
         }
         let list = pg_sys::RelationGetIndexList(relation);
-        let count = if list.is_null() { 0 } else { (*list).length };
-        let indexes = (0..count as usize)
-            .map(|n| (*(*list).elements.add(n)).oid_value)
-            .collect();
+        let indexes = syscache::cells(list).map(|cell| cell.oid_value).collect();
         pg_sys::relation_close(relation, pg_sys::NoLock as i32);
         indexes
     }
@@ -105,10 +105,10 @@ fn indexes(table: Oid) -> Vec<Oid> {
 
 /// Whether this transaction holds a lock on a relation of this database.
 fn is_held(relation: Oid, mode: i32) -> bool {
-    compat::holds_lock(&tag(relation), mode)
+    compat::holds_lock(&lock_tag(relation), mode)
 }
 
-fn tag(relation: Oid) -> pg_sys::LOCKTAG {
+fn lock_tag(relation: Oid) -> pg_sys::LOCKTAG {
     pg_sys::LOCKTAG {
         // SAFETY: reads a backend-local variable.
         locktag_field1: unsafe { pg_sys::MyDatabaseId }.to_u32(),

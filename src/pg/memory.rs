@@ -66,9 +66,9 @@ impl<'a> Memory<'a> {
     pub fn switch_to<T>(self, f: impl FnOnce() -> T) -> T {
         // SAFETY: both contexts are valid. If `f` raises an error, the code that catches it restores its own context.
         unsafe {
-            let before = pg_sys::MemoryContextSwitchTo(self.context);
+            let previous = pg_sys::MemoryContextSwitchTo(self.context);
             let result = f();
-            pg_sys::MemoryContextSwitchTo(before);
+            pg_sys::MemoryContextSwitchTo(previous);
             result
         }
     }
@@ -104,6 +104,7 @@ impl<'a> Memory<'a> {
         }
     }
 
+    /// Copies a UUID into this context.
     pub fn uuid(self, uuid: [u8; 16]) -> &'a [u8; 16] {
         let copy = self.alloc_zeroed(16).cast::<[u8; 16]>();
         // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.

@@ -5,18 +5,18 @@
 use crate::value::{varlena_header, VARLENA_HEADER};
 
 /// The bits of the first word that identify the format.
-const LAYOUT: u16 = 0xC000;
+const FORMAT_MASK: u16 = 0xC000;
 const NEGATIVE: u16 = 0x4000;
 const SHORT: u16 = 0x8000;
 const SPECIAL: u16 = 0xC000;
 const POSITIVE_INFINITY: u16 = 0xD000;
 const NEGATIVE_INFINITY: u16 = 0xF000;
-const SCALE: u16 = 0x3FFF;
+const SCALE_MASK: u16 = 0x3FFF;
 const SHORT_NEGATIVE: u16 = 0x2000;
-const SHORT_SCALE: u16 = 0x1F80;
+const SHORT_SCALE_MASK: u16 = 0x1F80;
 const SHORT_SCALE_SHIFT: u16 = 7;
 const SHORT_WEIGHT_SIGN: u16 = 0x0040;
-const SHORT_WEIGHT: u16 = 0x003F;
+const SHORT_WEIGHT_MASK: u16 = 0x003F;
 
 /// A `numeric` value in its binary form. `==` compares values, so 1.0 equals 1.
 #[derive(Clone, Copy)]
@@ -48,26 +48,28 @@ impl<'a> Numeric<'a> {
         match u16::from_ne_bytes([self.0[VARLENA_HEADER], self.0[VARLENA_HEADER + 1]]) {
             POSITIVE_INFINITY => Some("Infinity"),
             NEGATIVE_INFINITY => Some("-Infinity"),
-            first => (first & LAYOUT == SPECIAL).then_some("NaN"),
+            header => (header & FORMAT_MASK == SPECIAL).then_some("NaN"),
         }
     }
 
     /// Decodes the sign, weight, scale and digits. The number must be finite.
     fn parts(self) -> Parts<'a> {
         let (words, _) = self.0[VARLENA_HEADER..].as_chunks();
-        let first = u16::from_ne_bytes(words[0]);
-        if first & LAYOUT == SHORT {
+        let header = u16::from_ne_bytes(words[0]);
+        if header & FORMAT_MASK == SHORT {
             Parts {
-                is_negative: first & SHORT_NEGATIVE != 0,
-                weight: i32::from(first & SHORT_WEIGHT) - i32::from(first & SHORT_WEIGHT_SIGN),
-                scale: usize::from((first & SHORT_SCALE) >> SHORT_SCALE_SHIFT),
+                is_negative: header & SHORT_NEGATIVE != 0,
+                // The weight is a seven-bit number in two's complement.
+                weight: i32::from(header & SHORT_WEIGHT_MASK)
+                    - i32::from(header & SHORT_WEIGHT_SIGN),
+                scale: usize::from((header & SHORT_SCALE_MASK) >> SHORT_SCALE_SHIFT),
                 groups: &words[1..],
             }
         } else {
             Parts {
-                is_negative: first & LAYOUT == NEGATIVE,
+                is_negative: header & FORMAT_MASK == NEGATIVE,
                 weight: i32::from(i16::from_ne_bytes(words[1])),
-                scale: usize::from(first & SCALE),
+                scale: usize::from(header & SCALE_MASK),
                 groups: &words[2..],
             }
         }
@@ -79,14 +81,16 @@ impl<'a> Numeric<'a> {
             return text.len();
         }
         let parts = self.parts();
-        let whole = match (parts.groups.first(), usize::try_from(parts.weight)) {
+        let integer_digits = match (parts.groups.first(), usize::try_from(parts.weight)) {
             (Some(&first), Ok(weight)) => {
+                // The first group is shown without leading zeros, and each of the others with four digits.
                 let log = u16::from_ne_bytes(first).checked_ilog10().unwrap_or(0);
                 log as usize + 1 + 4 * weight
             }
             _ => 1,
         };
-        usize::from(parts.is_negative) + whole + usize::from(parts.scale > 0) + parts.scale
+        let (sign, point) = (usize::from(parts.is_negative), usize::from(parts.scale > 0));
+        sign + integer_digits + point + parts.scale
     }
 
     /// The text of `trim_scale(number)`, at most 147,457 bytes. Equal numbers have equal texts.
@@ -100,24 +104,22 @@ impl<'a> Numeric<'a> {
             groups,
             ..
         } = self.parts();
-        let zeros = |groups: i32| "0000".repeat(usize::try_from(groups).unwrap_or(0));
+        let zero_groups = |count: i32| "0000".repeat(usize::try_from(count).unwrap_or(0));
         // Writes the digit groups, padded with zero groups on either side so that the units group is included.
-        let mut text = zeros(-weight);
+        let mut text = zero_groups(-weight);
         for &group in groups {
             let digit = |power| char::from(b'0' + (u16::from_ne_bytes(group) / power % 10) as u8);
             text.extend([1000, 100, 10, 1].map(digit));
         }
-        text.push_str(&zeros(weight + 1 - groups.len() as i32));
+        text.push_str(&zero_groups(weight + 1 - groups.len() as i32));
         let point = 4 * (usize::try_from(weight).unwrap_or(0) + 1);
         if text.len() > point {
             text.truncate(text.trim_end_matches('0').len());
             text.insert(point, '.');
         }
-        let padding = text
-            .bytes()
-            .take(3)
-            .take_while(|&digit| digit == b'0')
-            .count();
+        // Replaces the leading zeros of the first group with the sign. The group's last digit always stays.
+        let first_digits = text.bytes().take(3);
+        let padding = first_digits.take_while(|&digit| digit == b'0').count();
         text.replace_range(..padding, if is_negative { "-" } else { "" });
         text
     }
@@ -138,8 +140,10 @@ impl PartialEq for Numeric<'_> {
 pub fn encode(text: &str) -> Vec<u8> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (_, fraction) = mantissa.split_once('.').unwrap_or_default();
+    // The power of ten that the last digit stands for.
     let last_power = exponent.parse().unwrap_or(0) - fraction.len() as i32;
     let (mut groups, mut weight) = (Vec::<u16>::new(), 0);
+    // Reads the digits from right to left. Groups are prepended only as far as a nonzero digit needs them.
     for (power, digit) in (last_power..).zip(mantissa.bytes().rev().filter(u8::is_ascii_digit)) {
         if digit != b'0' {
             let new_groups = if groups.is_empty() {
@@ -154,18 +158,17 @@ pub fn encode(text: &str) -> Vec<u8> {
     }
     let sign = u16::from(text.starts_with('-') && !groups.is_empty());
     let scale = (-last_power).max(0) as u16;
-    let mut words = if scale <= SHORT_SCALE >> SHORT_SCALE_SHIFT && (-64..64).contains(&weight) {
-        let weight = weight as u16 & (SHORT_WEIGHT_SIGN | SHORT_WEIGHT);
+    let is_short = scale <= SHORT_SCALE_MASK >> SHORT_SCALE_SHIFT && (-64..64).contains(&weight);
+    let mut words = if is_short {
+        let weight = weight as u16 & (SHORT_WEIGHT_SIGN | SHORT_WEIGHT_MASK);
         vec![SHORT | (sign * SHORT_NEGATIVE) | (scale << SHORT_SCALE_SHIFT) | weight]
     } else {
         vec![(sign * NEGATIVE) | scale, weight as u16]
     };
     words.extend(groups);
     let header = varlena_header(VARLENA_HEADER + 2 * words.len());
-    header
-        .into_iter()
-        .chain(words.into_iter().flat_map(u16::to_ne_bytes))
-        .collect()
+    let content = words.into_iter().flat_map(u16::to_ne_bytes);
+    header.into_iter().chain(content).collect()
 }
 
 #[cfg(any(test, feature = "pg_test"))]
@@ -180,7 +183,7 @@ pub mod tests {
     }
 
     #[test]
-    fn length_and_text_are_right_in_both_formats() {
+    fn text_size_and_trimmed_text_are_correct_in_both_formats() {
         for (number, size, trimmed) in [
             ("0", 1, "0"),
             ("-0.00", 4, "0"),
@@ -194,11 +197,9 @@ pub mod tests {
             ("-1e131071", 131_073, &format!("-1{}", "0".repeat(131_071))),
         ] {
             let varlena = encode(number);
-            let read = Numeric::from_varlena(&varlena);
-            assert_eq!(
-                (read.text_size(), read.trimmed_text().as_str()),
-                (size, trimmed)
-            );
+            let numeric = Numeric::from_varlena(&varlena);
+            assert_eq!(numeric.text_size(), size);
+            assert_eq!(numeric.trimmed_text(), trimmed);
         }
     }
 }

@@ -37,7 +37,7 @@ impl<'a> PlannedCall<'a> {
 
     pub fn function_name(&self) -> String {
         // SAFETY: the name is null or a NUL-terminated copy.
-        unsafe { syscache::name(pg_sys::get_func_name(self.expression.funcid)) }
+        unsafe { syscache::copy_cstring(pg_sys::get_func_name(self.expression.funcid)) }
     }
 
     /// Whether READ COMMITTED can evaluate the call a second time, to recheck a row that another transaction has
@@ -62,15 +62,11 @@ impl<'a> PlannedCall<'a> {
     fn is_in_from_or_returning(&self, query: &pg_sys::Query) -> bool {
         let mut function = self.expression.funcid;
         let context = (&raw mut function).cast();
-        // SAFETY: the range table is NIL or a list of `length` entries, and the other lists are NIL or hold
+        // SAFETY: the range table is NIL or a list of RangeTblEntry, and the other lists are NIL or hold
         // expressions. `function` outlives the walks.
         unsafe {
-            let count = query.rtable.as_ref().map_or(0, |list| list.length as usize);
-            let in_from = (0..count).map(|n| {
-                let entry = (*(*query.rtable).elements.add(n)).ptr_value;
-                (*entry.cast::<pg_sys::RangeTblEntry>()).functions
-            });
-            in_from
+            syscache::cells(query.rtable)
+                .map(|cell| (*cell.ptr_value.cast::<pg_sys::RangeTblEntry>()).functions)
                 .chain([query.returningList])
                 .any(|list| calls_function(list.cast(), context))
         }

@@ -37,7 +37,7 @@ impl Holder {
 /// Finds the open transaction, if any, that is writing the row of `table` with a given primary key. Does not wait.
 /// `columns` are the primary key's columns, and `identity` holds their values.
 pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder {
-    look_up(table, columns, identity, None).0
+    probe_table(table, columns, identity, None).0
 }
 
 /// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the timestamp
@@ -55,7 +55,7 @@ pub fn holder_since(
     // SAFETY: `get_atttype` is called only for an attribute number that exists.
     let is_timestamp = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
-    look_up(table, columns, identity, is_timestamp.then_some(number))
+    probe_table(table, columns, identity, is_timestamp.then_some(number))
 }
 
 /// Returns the top-level transaction of a subtransaction. The caller must have seen `transaction` running during the
@@ -65,17 +65,17 @@ pub fn topmost(transaction: TransactionId) -> TransactionId {
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
 }
 
-/// Probes the primary key. If `time` is the attribute number of a `timestamptz` column and the row found is an
-/// uncommitted insert, also returns the value of that column.
-fn look_up(
+/// Finds the holder of a key through the primary key index. If `since_attnum` is the attribute number of a
+/// `timestamptz` column and the row found is an uncommitted insert, also returns the value of that column.
+fn probe_table(
     table: Oid,
     columns: &[Column],
     identity: &[Value<'_>],
-    time: Option<i16>,
+    since_attnum: Option<i16>,
 ) -> (Holder, Option<i64>) {
     const UNKNOWN: (Holder, Option<i64>) = (Holder::Unknown, None);
-    // SAFETY: the index and the table are closed below, or by the abort of the (sub)transaction. `scan` runs only after
-    // `has_key_columns` has checked that the index has the expected columns and types.
+    // SAFETY: the index and the table are closed below, or by the abort of the (sub)transaction. `scan_dirty` runs only
+    // after `has_key_columns` has checked that the index has the expected columns and types.
     unsafe {
         let heap = pg_sys::try_relation_open(table, pg_sys::AccessShareLock as i32);
         if heap.is_null() {
@@ -83,17 +83,17 @@ fn look_up(
         }
         // The index of a partitioned table has no entries, so only a plain table can be probed.
         let is_plain = (*(*heap).rd_rel).relkind as u8 == pg_sys::RELKIND_RELATION;
-        let key = if is_plain {
+        let index_oid = if is_plain {
             pg_sys::ffi::pg_guard_ffi_boundary(|| compat::primary_key(heap))
         } else {
             Oid::INVALID
         };
-        let holder = if key == Oid::INVALID {
+        let holder = if index_oid == Oid::INVALID {
             UNKNOWN
         } else {
-            let index = pg_sys::index_open(key, pg_sys::AccessShareLock as i32);
+            let index = pg_sys::index_open(index_oid, pg_sys::AccessShareLock as i32);
             let holder = if has_key_columns(index, table, columns) {
-                scan(heap, index, identity, time)
+                scan_dirty(heap, index, identity, since_attnum)
             } else {
                 UNKNOWN
             };
@@ -135,16 +135,16 @@ unsafe fn has_key_columns(index: pg_sys::Relation, table: Oid, columns: &[Column
 }
 
 /// Scans the primary key index for the key values in `identity`, with a dirty snapshot. Returns the state of the key
-/// and, if the row found is an uncommitted insert, the value of the row's column `time`.
+/// and, if the row found is an uncommitted insert, the value of the row's column `since_attnum`.
 ///
 /// # Safety
-/// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns. `time` is
-/// the attribute number of a `timestamptz` column of the table.
-unsafe fn scan(
+/// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns.
+/// `since_attnum` is the attribute number of a `timestamptz` column of the table.
+unsafe fn scan_dirty(
     heap: pg_sys::Relation,
     index: pg_sys::Relation,
     identity: &[Value<'_>],
-    time: Option<i16>,
+    since_attnum: Option<i16>,
 ) -> (Holder, Option<i64>) {
     // SAFETY: the caller guarantees open relations and matching types; the snapshot outlives the scan, and a dirty
     // snapshot needs only its type set. The closure owns nothing that needs dropping.
@@ -181,11 +181,12 @@ unsafe fn scan(
                     }
                     (inserter, _) => Holder::Transaction(inserter),
                 };
-                if let Some(number) = time.filter(|_| dirty.xmin != pg_sys::InvalidTransactionId) {
-                    let index = number as usize - 1;
+                let is_being_inserted = dirty.xmin != pg_sys::InvalidTransactionId;
+                if let Some(number) = since_attnum.filter(|_| is_being_inserted) {
+                    let position = number as usize - 1;
                     unguarded::slot_getsomeattrs_int(slot, i32::from(number));
-                    since = (!*(*slot).tts_isnull.add(index))
-                        .then(|| (*(*slot).tts_values.add(index)).value() as i64);
+                    since = (!*(*slot).tts_isnull.add(position))
+                        .then(|| (*(*slot).tts_values.add(position)).value() as i64);
                 }
                 has_row = holder.transaction().is_none()
                     && unguarded::index_getnext_slot(scan, forward, slot);
@@ -250,9 +251,9 @@ impl ScanKeys {
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`; `scan` was started by [`ScanKeys::begin`] on the same table.
     pub unsafe fn rescan(&mut self, scan: pg_sys::IndexScanDesc) {
-        let (keys, none) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
+        let (keys, no_order_keys) = (self.keys.as_mut_ptr(), core::ptr::null_mut());
         // SAFETY: the caller guarantees an error boundary, and a scan that was begun with the same number of keys.
-        unsafe { unguarded::index_rescan(scan, keys, self.count, none, 0) };
+        unsafe { unguarded::index_rescan(scan, keys, self.count, no_order_keys, 0) };
     }
 
     /// Begins a scan, which copies the keys.

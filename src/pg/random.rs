@@ -14,6 +14,7 @@ pub fn uuid() -> [u8; 16] {
             "could not generate random values",
         ));
     }
+    // Sets the version and variant bits of RFC 9562.
     uuid[6] = uuid[6] & 0x0F | 0x40;
     uuid[8] = uuid[8] & 0x3F | 0x80;
     uuid

@@ -43,9 +43,9 @@ fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
             pg_sys::GucContext::PGC_USERSET,
             pg_sys::GucSource::PGC_S_SESSION,
             action,
-            true,
-            0,
-            false,
+            true,  // changeVal
+            0,     // elevel: the default, which is ERROR
+            false, // is_reload
         );
     }
 }
@@ -54,15 +54,16 @@ fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
 /// written by another role therefore cannot change the caller's session. After an error, the abort restores the
 /// parameters.
 pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
-    run(settings, false, f)
+    with_nest_level(settings, false, f)
 }
 
 /// Like [`with`], but a SET inside `f` persists, as in a function with a SET clause.
 pub fn with_set_clause<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
-    run(settings, true, f)
+    with_nest_level(settings, true, f)
 }
 
-fn run<T>(settings: &[(&CStr, &CStr)], keeps_set: bool, f: impl FnOnce() -> T) -> T {
+/// Runs `f` in a new GUC nest level with `settings` applied. With `keep_sets`, a SET inside `f` persists.
+fn with_nest_level<T>(settings: &[(&CStr, &CStr)], keep_sets: bool, f: impl FnOnce() -> T) -> T {
     // SAFETY: the nest level is ended below, or by the abort of the (sub)transaction.
     let level = unsafe { pg_sys::NewGUCNestLevel() };
     for (name, value) in settings {
@@ -70,6 +71,6 @@ fn run<T>(settings: &[(&CStr, &CStr)], keeps_set: bool, f: impl FnOnce() -> T) -
     }
     let result = f();
     // SAFETY: ends the nest level begun above.
-    unsafe { pg_sys::AtEOXact_GUC(keeps_set, level) };
+    unsafe { pg_sys::AtEOXact_GUC(keep_sets, level) };
     result
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 pub use segment::{reserve, Words};
 
 /// How long to wait before retrying a failed allocation of the segment, which is too expensive to repeat on every call.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the array in shared memory, or the reason why it is unavailable. A shortage of shared memory raises no
 /// error, because the array holds only statistics and the call must succeed without them.
@@ -20,13 +20,13 @@ pub fn words() -> Result<&'static Words, &'static str> {
         /// When and why attaching to the shared memory last failed.
         static LAST_FAILURE: Cell<Option<(Instant, &'static str)>> = const { Cell::new(None) };
     }
-    if let Some(words) = WORDS.with(|known| known.get().copied()) {
+    if let Some(words) = WORDS.with(|cell| cell.get().copied()) {
         return Ok(words);
     }
     match LAST_FAILURE.get() {
-        Some((at, reason)) if at.elapsed() < PAUSE => Err(reason),
+        Some((failed_at, reason)) if failed_at.elapsed() < RETRY_INTERVAL => Err(reason),
         _ => segment::attach()
-            .map(|words| WORDS.with(|known| *known.get_or_init(|| words)))
+            .map(|words| WORDS.with(|cell| *cell.get_or_init(|| words)))
             .inspect_err(|&reason| LAST_FAILURE.set(Some((Instant::now(), reason)))),
     }
 }

@@ -9,27 +9,24 @@ use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum, Oid};
 use std::ffi::CString;
 
-/// An SPI connection, closed when dropped.
-pub struct Connection {
-    /// Makes the type neither `Send` nor `Sync`.
-    here: PhantomData<*mut ()>,
-}
+/// An SPI connection, closed when dropped. The marker makes the type neither `Send` nor `Sync`.
+pub struct Connection(PhantomData<*mut ()>);
 
 impl Connection {
     pub fn open() -> Self {
         // SAFETY: SPI connections nest, and a failure raises an error.
         unsafe { pg_sys::SPI_connect() };
-        Connection { here: PhantomData }
+        Connection(PhantomData)
     }
 
     /// Prepares and saves an internal statement that must use an index.
     pub fn prepare_by_index(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
         // A statement that is prepared here looks up a complete primary key, so a generic plan suits all parameter
         // values.
-        let plan = self.prepare_with(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
+        let plan = self.prepare_and_keep(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
         let plan = PreparedPlan {
             plan,
-            by_index: Some(Box::leak(Box::default())),
+            indexed_generation: Some(Box::leak(Box::default())),
         };
         plan.refresh();
         plan
@@ -39,13 +36,13 @@ impl Connection {
     /// plan some inserts.
     pub fn prepare(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
         PreparedPlan {
-            plan: self.prepare_with(text, parameters, 0),
-            by_index: None,
+            plan: self.prepare_and_keep(text, parameters, 0),
+            indexed_generation: None,
         }
     }
 
     /// Prepares a plan that outlives the SPI connection. `options` holds `CURSOR_OPT_*` flags.
-    fn prepare_with(
+    fn prepare_and_keep(
         &self,
         text: &str,
         parameters: &[ColumnType],
@@ -89,7 +86,7 @@ pub struct PreparedPlan {
     plan: pg_sys::SPIPlanPtr,
     /// `Some` if the statement must use an index. The cell holds the generation (`CachedPlan.generation`) of the last
     /// plan that was built with sequential scans disabled.
-    by_index: Option<&'static Cell<Option<i32>>>,
+    indexed_generation: Option<&'static Cell<Option<i32>>>,
 }
 
 impl PreparedPlan {
@@ -103,20 +100,21 @@ impl PreparedPlan {
     /// JIT is disabled during planning too: before PostgreSQL 18, `enable_seqscan = off` gives an unavoidable
     /// sequential scan such a high cost that every execution would be compiled.
     fn refresh(self) -> bool {
-        let Some(generation) = self.by_index else {
-            return self.take(None).is_some();
+        let Some(generation) = self.indexed_generation else {
+            return self.fetch_generation(None).is_some();
         };
         let expected = generation.get();
-        if expected.is_none() || self.take(expected) != expected {
+        let must_replan = expected.is_none() || self.fetch_generation(expected) != expected;
+        if must_replan {
             let settings = [(c"enable_seqscan", c"off"), (c"jit", c"off")];
-            generation.set(setting::with(&settings, || self.take(None)));
+            generation.set(setting::with(&settings, || self.fetch_generation(None)));
         }
         generation.get().is_some()
     }
 
     /// Gets the cached plan, replanning if necessary, and returns its generation, a number that increases with each
-    /// replanning. If `expected` is given and differs from the generation, also invalidates the plan.
-    fn take(self, expected: Option<i32>) -> Option<i32> {
+    /// replanning, or `None` if there is no plan. Also invalidates the plan if `expected` is another generation.
+    fn fetch_generation(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
         // as the server's invalidation callbacks do. The plan reference is acquired and released under
         // CurrentResourceOwner.
@@ -145,17 +143,18 @@ impl PreparedPlan {
                 return false;
             }
             // SAFETY: both names are NUL-terminated, and a saved plan is never freed.
-            let (named, is_valid) = unsafe {
+            let (resolved, is_valid) = unsafe {
                 let namespace = pg_sys::get_namespace_oid(schema.as_ptr(), true);
-                let named = pg_sys::get_relname_relid(name.as_ptr(), namespace);
+                let resolved = pg_sys::get_relname_relid(name.as_ptr(), namespace);
                 // With this setting, which needs a server built for debugging, each lookup invalidates every plan.
                 let is_debugging = pg_sys::debug_discard_caches > 0;
-                (named, is_debugging || pg_sys::SPI_plan_is_valid(self.plan))
+                let is_valid = is_debugging || pg_sys::SPI_plan_is_valid(self.plan);
+                (resolved, is_valid)
             };
             // Renaming a schema invalidates every plan. If the plan is still valid, no such rename has happened since
-            // `refresh`, so the plan uses the table whose OID is `named`.
-            if named != table.oid || is_valid {
-                return named == table.oid && extension::owner_of(named) == Some(table.owner);
+            // `refresh`, so the plan uses the table whose OID is `resolved`.
+            if resolved != table.oid || is_valid {
+                return resolved == table.oid && extension::owner_of(resolved) == Some(table.owner);
             }
         }
         false
@@ -170,7 +169,7 @@ impl PreparedPlan {
         let force_custom = pg_sys::PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN as i32;
         // SAFETY: the caller guarantees the connection and the parameters, and a saved plan is never freed.
         unsafe {
-            if self.by_index.is_none()
+            if self.indexed_generation.is_none()
                 || pg_sys::plan_cache_mode != force_custom
                 || !pg_sys::SPI_is_cursor_plan(self.plan)
             {
@@ -219,26 +218,26 @@ pub enum PlanMismatch {
 }
 
 /// Runs a statement and returns its rows. It uses a new snapshot at READ COMMITTED, and the transaction's snapshot at
-/// higher isolation levels. `plan` is called with SPI connected.
+/// higher isolation levels. `get_plan` is called with SPI connected.
 pub fn execute<'a>(
     memory: Memory<'a>,
-    plan: impl FnOnce(&Connection) -> PreparedPlan,
+    get_plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
     // With `read_only` false, SPI takes a new snapshot. This does not make a SELECT assign a transaction ID.
-    execute_plan(memory, plan, run, false)
+    execute_plan(memory, get_plan, run, false)
 }
 
 /// Runs a SELECT with the latest snapshot, at any isolation level.
 pub fn read_latest<'a>(
     memory: Memory<'a>,
-    plan: impl FnOnce(&Connection) -> PreparedPlan,
+    get_plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
     // SAFETY: the snapshot is popped below, or by the abort of the (sub)transaction.
     unsafe {
         pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
-        let rows = execute_plan(memory, plan, run, true);
+        let rows = execute_plan(memory, get_plan, run, true);
         pg_sys::PopActiveSnapshot();
         rows
     }
@@ -248,7 +247,7 @@ pub fn read_latest<'a>(
 /// and owner, or if the result's types differ from `run.result_types`.
 fn execute_plan<'a>(
     memory: Memory<'a>,
-    plan: impl FnOnce(&Connection) -> PreparedPlan,
+    get_plan: impl FnOnce(&Connection) -> PreparedPlan,
     run: &StatementRun<'_, '_>,
     read_only: bool,
 ) -> Result<Vec<Row<'a>>, PlanMismatch> {
@@ -256,11 +255,12 @@ fn execute_plan<'a>(
     let mut datums = Vec::with_capacity(run.arguments.len());
     for argument in run.arguments {
         let datum = values::datum(*argument);
+        // SPI marks a NULL with 'n', and any other value with a space.
         nulls.push(if datum.is_none() { b'n' } else { b' ' } as c_char);
         datums.push(datum.unwrap_or(Datum::null()));
     }
     let connection = Connection::open();
-    let plan = plan(&connection);
+    let plan = get_plan(&connection);
     if !plan.resolves_to(&run.table) {
         return Err(PlanMismatch::OtherTable);
     }
@@ -270,11 +270,11 @@ fn execute_plan<'a>(
         plan.run(&mut datums, &nulls, read_only);
         if pg_sys::SPI_tuptable.is_null() {
             Ok(Vec::new())
-        } else if !has_types(run.result_types) {
+        } else if !result_has_types(run.result_types) {
             Err(PlanMismatch::ColumnType)
         } else {
             let rows =
-                (0..pg_sys::SPI_processed as usize).map(|n| row(memory, n, run.result_types));
+                (0..pg_sys::SPI_processed as usize).map(|n| copy_row(memory, n, run.result_types));
             Ok(allocator::collect(rows))
         }
     }
@@ -284,7 +284,7 @@ fn execute_plan<'a>(
 ///
 /// # Safety
 /// `SPI_tuptable` is not null.
-unsafe fn has_types(kinds: &[ColumnType]) -> bool {
+unsafe fn result_has_types(kinds: &[ColumnType]) -> bool {
     // SAFETY: the caller guarantees that `SPI_tuptable` is not null. SPI column numbers start at 1.
     unsafe {
         let descriptor = (*pg_sys::SPI_tuptable).tupdesc;
@@ -300,15 +300,15 @@ unsafe fn has_types(kinds: &[ColumnType]) -> bool {
 ///
 /// # Safety
 /// `SPI_tuptable` has more than `n` rows, and its columns have the types in `kinds`.
-unsafe fn row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a> {
+unsafe fn copy_row<'a>(memory: Memory<'a>, n: usize, kinds: &[ColumnType]) -> Row<'a> {
     // SAFETY: the caller guarantees that row `n` exists and has the types in `kinds`. SPI column numbers start at 1.
     unsafe {
         let table = pg_sys::SPI_tuptable;
         let tuple = *(*table).vals.add(n);
         let values = kinds.iter().zip(1..).map(|(&kind, column)| {
-            let mut null = false;
-            let datum = pg_sys::SPI_getbinval(tuple, (*table).tupdesc, column, &mut null);
-            if null {
+            let mut is_null = false;
+            let datum = pg_sys::SPI_getbinval(tuple, (*table).tupdesc, column, &mut is_null);
+            if is_null {
                 Value::Null
             } else {
                 memory.copy_datum(kind, datum)

@@ -25,23 +25,23 @@ macro_rules! sql_functions {
 
             #[export_name = stringify!($symbol)]
             extern "C-unwind" fn sql_function(
-                frame: pgrx::pg_sys::FunctionCallInfo,
+                fcinfo: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
                 // SAFETY: the server calls this function, which has no guard and owns nothing that needs dropping.
                 unsafe { $crate::pg::memory::allocator::require_spare_block() };
-                sql_function_guarded(frame)
+                sql_function_guarded(fcinfo)
             }
 
             #[pgrx::pg_guard]
             extern "C-unwind" fn sql_function_guarded(
-                frame: pgrx::pg_sys::FunctionCallInfo,
+                fcinfo: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
                 // SAFETY: PostgreSQL uses the version-1 calling convention, which the `pg_finfo_` function above
                 // declares.
                 $crate::pg::memory::allocator::with_spare_block(|| unsafe {
-                    $crate::pg::call::dispatch(frame, |call| {
-                        let mut _next = 0..;
-                        $body(call $(, $crate::pg::call::argument::$argument::read(call, &mut _next))*)
+                    $crate::pg::call::dispatch(fcinfo, |call| {
+                        let mut _positions = 0..;
+                        $body(call $(, $crate::pg::call::argument::$argument::read(call, &mut _positions))*)
                     })
                 })
             }

@@ -16,14 +16,15 @@ const FETCH_SIZE: c_long = 16;
 /// Runs read-only queries in order and returns their rows as the call's result, which spills to disk beyond
 /// `work_mem`. Raises 42804 unless each query has exactly the column types that the caller expects.
 pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
+    // Start with an empty result set, and append to its tuplestore below.
     let datum = call.rows(None::<&[Value<'_>]>);
     let _connection = Connection::open();
     // SAFETY: `rows` has checked the ReturnSetInfo and created its tuplestore and descriptor in the query's memory
     // context. SPI is connected, and a fetch sets SPI_tuptable to SPI_processed tuples, which the tuplestore copies.
     // The tuples are stored only if their column types match the result descriptor.
     unsafe {
-        let result = (*call.frame).resultinfo.cast::<pg_sys::ReturnSetInfo>();
-        let types = |descriptor| compat::columns(descriptor).iter().map(|c| c.atttypid);
+        let rsinfo = (*call.fcinfo).resultinfo.cast::<pg_sys::ReturnSetInfo>();
+        let column_types = |descriptor| compat::columns(descriptor).iter().map(|c| c.atttypid);
         for query in queries {
             let plan = pg_sys::SPI_prepare_cursor(
                 query.as_ptr(),
@@ -38,11 +39,11 @@ pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
                 if fetched == 0 {
                     break;
                 }
-                if !types((*table).tupdesc).eq(types((*result).setDesc)) {
+                if !column_types((*table).tupdesc).eq(column_types((*rsinfo).setDesc)) {
                     errors::raise(AlteredResultType.report());
                 }
                 for n in 0..fetched {
-                    pg_sys::tuplestore_puttuple((*result).setResult, *(*table).vals.add(n));
+                    pg_sys::tuplestore_puttuple((*rsinfo).setResult, *(*table).vals.add(n));
                 }
                 pg_sys::SPI_freetuptable(table);
             }

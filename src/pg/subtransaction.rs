@@ -6,46 +6,46 @@ use core::ptr::null;
 use pgrx::pg_sys::panic::CaughtError;
 use pgrx::{pg_sys, PgTryBuilder};
 
-/// The memory context and resource owner from before a subtransaction, restored at its end.
+/// An open subtransaction, with the memory context and resource owner to restore at its end.
 #[derive(Clone, Copy)]
-struct Outside {
-    context: pg_sys::MemoryContext,
-    owner: pg_sys::ResourceOwner,
+struct Subtransaction {
+    outer_context: pg_sys::MemoryContext,
+    outer_owner: pg_sys::ResourceOwner,
 }
 
-impl Outside {
+impl Subtransaction {
     fn begin() -> Self {
-        // SAFETY: the memory context and resource owner are saved for `restore`. Switching back to the outer context
-        // lets results outlive the subtransaction.
+        // SAFETY: the memory context and resource owner are saved, to be restored at the end. Switching back to the
+        // outer context lets results outlive the subtransaction.
         unsafe {
-            let outside = Outside {
-                context: pg_sys::CurrentMemoryContext,
-                owner: pg_sys::CurrentResourceOwner,
+            let subtransaction = Subtransaction {
+                outer_context: pg_sys::CurrentMemoryContext,
+                outer_owner: pg_sys::CurrentResourceOwner,
             };
             pg_sys::BeginInternalSubTransaction(null());
-            pg_sys::MemoryContextSwitchTo(outside.context);
-            outside
+            pg_sys::MemoryContextSwitchTo(subtransaction.outer_context);
+            subtransaction
         }
     }
 
     fn commit(self) {
         // SAFETY: the current subtransaction is the one that `begin` started.
         unsafe { pg_sys::ReleaseCurrentSubTransaction() };
-        self.restore();
+        self.restore_outer_state();
     }
 
     fn roll_back(self) {
         // SAFETY: the current subtransaction is the one that `begin` started. The rollback also restores the user ID
         // and settings.
         unsafe { pg_sys::RollbackAndReleaseCurrentSubTransaction() };
-        self.restore();
+        self.restore_outer_state();
     }
 
-    fn restore(self) {
+    fn restore_outer_state(self) {
         // SAFETY: the saved memory context and resource owner outlive the subtransaction.
         unsafe {
-            pg_sys::MemoryContextSwitchTo(self.context);
-            pg_sys::CurrentResourceOwner = self.owner;
+            pg_sys::MemoryContextSwitchTo(self.outer_context);
+            pg_sys::CurrentResourceOwner = self.outer_owner;
         }
     }
 }
@@ -56,33 +56,34 @@ pub fn run<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     recover: impl Fn(RaisedError) -> Result<T, E>,
 ) -> Result<T, E> {
-    let inside = Outside::begin();
-    let outside = AssertUnwindSafe(inside);
+    let subtransaction = Subtransaction::begin();
+    let on_error = AssertUnwindSafe(subtransaction);
     let recover = AssertUnwindSafe(recover);
     let body = AssertUnwindSafe(move || {
         let result = f();
         match result {
-            Ok(_) => inside.commit(),
-            Err(_) => inside.roll_back(),
+            Ok(_) => subtransaction.commit(),
+            Err(_) => subtransaction.roll_back(),
         }
         result
     });
     PgTryBuilder::new(body)
         .catch_others(move |cause| {
-            let (outside, recover) = (&outside, &recover);
+            // Makes the closure capture the `AssertUnwindSafe` wrappers, instead of only their fields.
+            let (subtransaction, recover) = (&on_error, &recover);
             if !matches!(cause, CaughtError::PostgresError(_)) {
-                outside.roll_back();
+                subtransaction.roll_back();
                 cause.rethrow()
             }
             // SAFETY: an error is being caught. It is copied into the outer context, and the error stack is cleared
             // before anything else can raise.
             let raised = unsafe {
-                pg_sys::MemoryContextSwitchTo(outside.context);
+                pg_sys::MemoryContextSwitchTo(subtransaction.outer_context);
                 let raised = RaisedError::copy();
                 pg_sys::FlushErrorState();
                 raised
             };
-            outside.roll_back();
+            subtransaction.roll_back();
             recover.0(raised)
         })
         .execute()

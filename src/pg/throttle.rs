@@ -18,28 +18,29 @@ const LONG_PAUSE: Duration = Duration::from_millis(4);
 
 /// The CPUs count as contended if this process has spent longer than this duration in the run queue since the previous
 /// check.
-const COMPETITION: Duration = Duration::from_micros(50);
+const CONTENTION_THRESHOLD: Duration = Duration::from_micros(50);
 
 thread_local! {
-    static SINCE: Cell<Option<Instant>> = const { Cell::new(None) };
-    static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static LAST_PAUSE: Cell<Option<Instant>> = const { Cell::new(None) };
+    static LAST_QUEUE_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Sleeps if this backend has run for [`SLICE`] since its last pause. Otherwise the call only reads the clock.
 pub fn yield_cpu() {
-    let is_due = SINCE.get().is_none_or(|since| since.elapsed() >= SLICE);
+    let is_due = LAST_PAUSE.get().is_none_or(|time| time.elapsed() >= SLICE);
     if is_due {
         std::thread::sleep(SHORT_PAUSE);
-        let waited = time_waited();
-        if waited.saturating_sub(WAITED.replace(waited)) > COMPETITION {
+        let queue_time = run_queue_time();
+        let previous = LAST_QUEUE_TIME.replace(queue_time);
+        if queue_time.saturating_sub(previous) > CONTENTION_THRESHOLD {
             std::thread::sleep(LONG_PAUSE);
         }
-        SINCE.set(Some(Instant::now()));
+        LAST_PAUSE.set(Some(Instant::now()));
     }
 }
 
 /// The total time that this process has spent in the run queue; zero if the system does not report it.
-fn time_waited() -> Duration {
+fn run_queue_time() -> Duration {
     // The fields are run time (ns), run queue time (ns) and the number of time slices.
     std::fs::read_to_string("/proc/self/schedstat")
         .ok()

@@ -66,9 +66,10 @@ pub fn force_synchronous_commit() {
     }
 }
 
+/// Makes sure that the transaction has an ID and a WAL record. Without them, its commit neither flushes WAL nor waits
+/// for standbys.
 fn ensure_wal_record() {
-    // SAFETY: the server is not in recovery, so even a read-only transaction can get an ID and write a WAL record. Both
-    // are needed, because a commit without them neither flushes WAL nor waits for standbys.
+    // SAFETY: the server is not in recovery, so even a read-only transaction can get an ID and write a WAL record.
     unsafe {
         pg_sys::GetTopTransactionId();
         if pg_sys::XactLastRecEnd == 0 {
@@ -84,7 +85,7 @@ fn finish_forced_commit() {
     if citus::is_installed() {
         ensure_wal_record();
     }
-    if setting::value(NAME).is_some_and(|set| set != b"on" && set != b"remote_apply") {
+    if setting::value(NAME).is_some_and(|level| level != b"on" && level != b"remote_apply") {
         setting::set_local(NAME, c"on");
     }
 }
@@ -160,7 +161,7 @@ pub fn statement_start() -> i64 {
 /// Their thread-local state must have no destructor. If another library calls `exit()`, destructors run before the
 /// server aborts the transaction. A callback would then panic, and the transaction's locks would never be released.
 ///
-/// `ended` and `subtransaction_ended` must not raise an error, which the server could only answer with a PANIC.
+/// `ended` and `subtransaction_ended` must not raise an error, because it would become a PANIC.
 #[derive(Clone, Copy)]
 pub struct Callbacks {
     /// Runs before COMMIT or PREPARE, after deferred triggers. A returned error aborts the transaction.
@@ -192,13 +193,13 @@ pub fn register_subtransaction_callback() {
 
 /// Returns the registered callbacks, or `None` while the session is ending because an allocation failed. The callbacks
 /// must not run then, because the code that was allocating could still hold a borrow of their state.
-fn callbacks() -> Option<Callbacks> {
+fn active_callbacks() -> Option<Callbacks> {
     CALLBACKS.get().filter(|_| !allocator::is_ending_session())
 }
 
 /// Runs the registered pre-commit check, and raises its error if it fails.
-fn check() {
-    if let Some(report) = callbacks().and_then(|callbacks| (callbacks.check)()) {
+fn run_precommit_check() {
+    if let Some(report) = active_callbacks().and_then(|callbacks| (callbacks.check)()) {
         errors::raise(report);
     }
 }
@@ -207,14 +208,14 @@ fn check() {
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
     allocator::with_spare_block(|| {
-        let Some(callbacks) = callbacks() else {
+        let Some(callbacks) = active_callbacks() else {
             return;
         };
         match event {
             // These events occur after deferred triggers have run, so the check also sees keys that such triggers
             // reserved.
             XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE => {
-                check();
+                run_precommit_check();
                 citus::require_atomic_commit();
                 (callbacks.ending)(event == XactEvent::XACT_EVENT_PRE_PREPARE);
                 if IS_COMMIT_FORCED.get() {
@@ -234,6 +235,7 @@ unsafe extern "C-unwind" fn transaction_event(event: XactEvent::Type, _argument:
     });
 }
 
+/// Reports the end of a subtransaction to [`Callbacks::subtransaction_ended`], with the parent's ID if it committed.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn subtransaction_event(
     event: SubXactEvent::Type,
@@ -242,7 +244,7 @@ unsafe extern "C-unwind" fn subtransaction_event(
     _argument: *mut c_void,
 ) {
     allocator::with_spare_block(|| {
-        let Some(callbacks) = callbacks() else {
+        let Some(callbacks) = active_callbacks() else {
             return;
         };
         match event {

@@ -32,7 +32,7 @@ declare_checked! {
     pub fn int64_to_numeric(number: i64) -> Numeric;
 
     /// The current trigger depth. Raises no error.
-    pub fn pg_trigger_depth(frame: FunctionCallInfo) -> Datum;
+    pub fn pg_trigger_depth(fcinfo: FunctionCallInfo) -> Datum;
 
     /// The transaction ID, if one is assigned. Raises no error.
     pub fn GetTopTransactionIdIfAny() -> TransactionId;

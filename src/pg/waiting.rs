@@ -29,26 +29,30 @@ pub enum Wait {
 
 /// The interval at which the timer fires again after the deadline, in milliseconds. Without repetition, a lock wait
 /// that begins after the deadline would never be canceled.
-const AGAIN_MS: c_int = 10;
+const REPEAT_INTERVAL_MS: c_int = 10;
 
 /// The trigger depth of the statement that the timer applies to.
 static DEPTH: AtomicI32 = AtomicI32::new(0);
 
 /// Set when the timer has requested a query cancel, and cleared when the resulting error is caught.
-static ENDED: AtomicBool = AtomicBool::new(false);
+static CANCEL_REQUESTED: AtomicBool = AtomicBool::new(false);
 
-/// A deadline, and the trigger depth at which it was set.
-type Set = (pg_sys::TimestampTz, i32);
-
-thread_local! {
-    /// The timer's `TimeoutId`.
-    static TIMER: OnceCell<c_int> = const { OnceCell::new() };
-    /// The innermost active deadline.
-    static CURRENT: Cell<Option<Set>> = const { Cell::new(None) };
+#[derive(Clone, Copy)]
+struct Deadline {
+    time: pg_sys::TimestampTz,
+    /// The trigger depth at which the deadline was set.
+    depth: i32,
 }
 
-fn timer() -> c_int {
-    TIMER.with(|timer| {
+thread_local! {
+    static TIMER_ID: OnceCell<c_int> = const { OnceCell::new() };
+    /// The innermost active deadline.
+    static DEADLINE: Cell<Option<Deadline>> = const { Cell::new(None) };
+}
+
+/// Returns the timer's ID, and registers the timer on first use.
+fn timer_id() -> c_int {
+    TIMER_ID.with(|timer| {
         *timer.get_or_init(|| {
             // SAFETY: the handler lives as long as the library, which is never unloaded.
             unsafe { unguarded::RegisterTimeout(unguarded::USER_TIMEOUT, expired) }
@@ -74,16 +78,16 @@ unsafe extern "C-unwind" fn expired() {
         if lock.is_null() {
             return;
         }
-        let waits_for = addr_of!((*lock).tag.locktag_type).read_volatile();
+        let lock_type = addr_of!((*lock).tag.locktag_type).read_volatile();
         if [
             LockTagType::LOCKTAG_TRANSACTION,
             LockTagType::LOCKTAG_SPECULATIVE_TOKEN,
             // When several backends wait for one row, the first holds the tuple lock and the others wait for that lock.
             LockTagType::LOCKTAG_TUPLE,
         ]
-        .contains(&waits_for.into())
+        .contains(&lock_type.into())
         {
-            ENDED.store(true, Ordering::Relaxed);
+            CANCEL_REQUESTED.store(true, Ordering::Relaxed);
             pg_sys::InterruptPending = 1;
             pg_sys::QueryCancelPending = 1;
         }
@@ -91,58 +95,60 @@ unsafe extern "C-unwind" fn expired() {
 }
 
 /// Keeps the timer armed until dropped.
-struct Limit {
-    before: Option<Set>,
+struct TimerGuard {
+    outer_deadline: Option<Deadline>,
 }
 
-impl Limit {
-    fn set(limit: Duration) -> Self {
-        let limit = i64::try_from(limit.as_micros()).unwrap_or(i64::MAX);
+impl TimerGuard {
+    fn start(limit: Duration) -> Self {
+        let microseconds = i64::try_from(limit.as_micros()).unwrap_or(i64::MAX);
         // SAFETY: the two functions only read the clock and the trigger depth, and raise no error.
-        let set = unsafe {
-            let at = pg_sys::GetCurrentTimestamp().saturating_add(limit);
-            (at, unguarded::pg_trigger_depth(null_mut()).value() as i32)
+        let deadline = unsafe {
+            let time = pg_sys::GetCurrentTimestamp().saturating_add(microseconds);
+            let depth = unguarded::pg_trigger_depth(null_mut()).value() as i32;
+            Deadline { time, depth }
         };
-        let before = CURRENT.replace(Some(set));
-        arm(Some(set));
-        Limit { before }
+        let outer_deadline = DEADLINE.replace(Some(deadline));
+        reset_timer(Some(deadline));
+        TimerGuard { outer_deadline }
     }
 
-    /// Whether `raised` is the query cancel that the timer requested. If so, clears `ENDED`.
-    fn has_ended(&self, raised: &RaisedError) -> bool {
-        raised.is_cancel() && ENDED.swap(false, Ordering::Relaxed)
+    /// Whether `raised` is the query cancel that the timer requested. If so, clears `CANCEL_REQUESTED`.
+    fn take_timeout(&self, raised: &RaisedError) -> bool {
+        raised.is_cancel() && CANCEL_REQUESTED.swap(false, Ordering::Relaxed)
     }
 }
 
-impl Drop for Limit {
+impl Drop for TimerGuard {
     // Raises no error, so it is safe during unwinding.
     fn drop(&mut self) {
-        arm(None);
-        if ENDED.swap(false, Ordering::Relaxed) {
+        reset_timer(None);
+        if CANCEL_REQUESTED.swap(false, Ordering::Relaxed) {
             // The wait ended before the cancel was processed, so withdraw the cancel.
             //
             // SAFETY: writes a backend-local variable.
             unsafe { pg_sys::QueryCancelPending = 0 };
         }
-        CURRENT.set(self.before);
-        arm(self.before);
+        DEADLINE.set(self.outer_deadline);
+        reset_timer(self.outer_deadline);
     }
 }
 
-fn arm(set: Option<Set>) {
-    let timer = timer();
+/// Stops the timer, and starts it again if there is a `deadline`.
+fn reset_timer(deadline: Option<Deadline>) {
+    let timer = timer_id();
     // SAFETY: the timer is registered. Neither function raises an error.
     unsafe {
         unguarded::disable_timeout(timer, false);
-        if let Some((at, depth)) = set {
+        if let Some(Deadline { time, depth }) = deadline {
             DEPTH.store(depth, Ordering::Relaxed);
-            unguarded::enable_timeout_every(timer, at, AGAIN_MS);
+            unguarded::enable_timeout_every(timer, time, REPEAT_INTERVAL_MS);
         }
     }
 }
 
 /// Runs `wait`, which must have no side effects, and cancels its lock wait when the limit has passed.
-fn within(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
+fn wait_with_limit(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
     let Some(limit) = limit else {
         wait();
         return Wait::Ended;
@@ -150,13 +156,15 @@ fn within(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
     if limit.is_zero() {
         return Wait::TimedOut;
     }
-    let limit = Limit::set(limit);
-    let waited = || {
+    let timer = TimerGuard::start(limit);
+    let run_wait = || {
         wait();
-        Ok::<(), ()>(())
+        Ok(())
     };
-    errors::map_pg_error(waited, |raised| limit.has_ended(raised).then_some(()))
-        .map_or(Wait::TimedOut, |()| Wait::Ended)
+    match errors::map_pg_error(run_wait, |raised| timer.take_timeout(raised).then_some(())) {
+        Ok(()) => Wait::Ended,
+        Err(()) => Wait::TimedOut,
+    }
 }
 
 /// Waits until a transaction ends, or until the limit passes (`None` for no limit).
@@ -166,7 +174,7 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> W
     }
     // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits
     // for.
-    within(limit, || unsafe {
+    wait_with_limit(limit, || unsafe {
         pg_sys::XactLockTableWait(
             transaction,
             null_mut(),
@@ -180,7 +188,7 @@ pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> W
 /// The wait is brief, unless that insertion is itself waiting on an index that a user added to the table.
 pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Duration>) -> Wait {
     // SAFETY: `SpeculativeInsertionWait` only waits for the lock on the insertion's token, and releases it.
-    within(limit, || unsafe {
+    wait_with_limit(limit, || unsafe {
         pg_sys::SpeculativeInsertionWait(transaction, token);
     })
 }
@@ -188,18 +196,22 @@ pub fn for_speculation(transaction: TransactionId, token: u32, limit: Option<Dur
 /// Runs `wait` in a subtransaction, so that the caller can continue after a timeout without raising an error. Rolling
 /// back the subtransaction cleans up the canceled lock wait.
 pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<Wait, E>) -> Result<Wait, E> {
-    let waited = subtransaction::run(
+    // Any `Err` makes the subtransaction roll back. `Err(None)` stands for a timeout, and `Err(Some(_))` for an error.
+    let result = subtransaction::run(
         || match wait().map_err(Some)? {
             Wait::TimedOut => {
                 errors::flush_error_state();
-                // An `Err` makes the subtransaction roll back.
                 Err(None)
             }
-            result => Ok(result),
+            other => Ok(other),
         },
         |raised| raised.rethrow(),
     );
-    waited.or_else(|error| error.map_or(Ok(Wait::TimedOut), Err))
+    match result {
+        Ok(outcome) => Ok(outcome),
+        Err(None) => Ok(Wait::TimedOut),
+        Err(Some(error)) => Err(error),
+    }
 }
 
 /// Runs `f`, and cancels its waits for other transactions once `limit` has elapsed. Waits inside triggers are exempt. A
@@ -210,6 +222,6 @@ pub fn with_timeout<T, E>(
     timed_out: impl Fn() -> E,
 ) -> Result<T, E> {
     let f = || citus::limit_remote_waits(limit, f, &timed_out);
-    let limit = Limit::set(limit);
-    errors::map_pg_error(f, |raised| limit.has_ended(raised).then(&timed_out))
+    let timer = TimerGuard::start(limit);
+    errors::map_pg_error(f, |raised| timer.take_timeout(raised).then(&timed_out))
 }

@@ -22,7 +22,7 @@ pub struct EmptyInsert {
 }
 
 #[derive(Default)]
-enum Commit {
+enum CommitState {
     /// The transaction has not written to any shard of the extension's tables.
     #[default]
     Unaffected,
@@ -31,26 +31,26 @@ enum Commit {
 }
 
 thread_local! {
-    static COMMIT: Cell<Commit> = const { Cell::new(Commit::Unaffected) };
+    static COMMIT_STATE: Cell<CommitState> = const { Cell::new(CommitState::Unaffected) };
 }
 
 /// Records that the transaction may have written to a shard on another node. The closure `insert` chooses the target of
 /// the zero-row insert with which [`require_atomic_commit`] forces two-phase commit.
 pub fn note_remote_write(insert: impl FnOnce() -> EmptyInsert) {
-    COMMIT.set(match COMMIT.take() {
-        Commit::Unaffected => Commit::MayBeOnePhase(insert()),
-        known => known,
+    COMMIT_STATE.set(match COMMIT_STATE.take() {
+        CommitState::Unaffected => CommitState::MayBeOnePhase(insert()),
+        unchanged => unchanged,
     });
 }
 
 /// Records that Citus has written to a local shard in this backend, after which it uses two-phase commit by itself.
 pub fn note_local_write() {
-    COMMIT.set(Commit::TwoPhase);
+    COMMIT_STATE.set(CommitState::TwoPhase);
 }
 
 /// Clears the record of shard writes. Called at the end of each transaction.
 pub fn clear_writes() {
-    COMMIT.take();
+    COMMIT_STATE.take();
 }
 
 /// Forces two-phase commit if the transaction has written both on this node and on another.
@@ -58,7 +58,7 @@ pub fn clear_writes() {
 /// Must run before Citus's pre-commit callback. Calling it from this library's callback ensures that order, because
 /// callbacks run in reverse order of registration and Citus is always loaded first.
 pub fn require_atomic_commit() {
-    if let Commit::MayBeOnePhase(insert) = COMMIT.take() {
+    if let CommitState::MayBeOnePhase(insert) = COMMIT_STATE.take() {
         if transaction::has_id() {
             insert.run();
         }

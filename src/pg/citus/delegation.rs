@@ -39,7 +39,7 @@ impl PlannedCall<'_> {
     /// Returns the call with argument `n`, a `bigint`, replaced by `function(argument, constant)`. The function must
     /// return `bigint`, and must not be volatile, or Citus would not delegate the call.
     pub fn with_argument_through(&self, n: usize, function: Oid, constant: i32) -> Datum {
-        self.with_arguments(|position, argument| {
+        self.map_arguments(|position, argument| {
             if position != n {
                 return argument;
             }
@@ -47,12 +47,12 @@ impl PlannedCall<'_> {
             unsafe {
                 let constant = pg_sys::makeConst(
                     pg_sys::INT4OID,
-                    -1,
-                    Oid::INVALID,
-                    4,
+                    -1,           // consttypmod
+                    Oid::INVALID, // constcollid
+                    4,            // constlen
                     constant.into(),
-                    false,
-                    true,
+                    false, // constisnull
+                    true,  // constbyval
                 );
                 let arguments = pg_sys::lappend(
                     pg_sys::lappend(core::ptr::null_mut(), argument),
@@ -85,10 +85,10 @@ impl PlannedCall<'_> {
         }
     }
 
-    /// Returns an equivalent expression that Citus does not delegate. The support function returns it to the planner.
+    /// Returns the call with each argument wrapped in COALESCE, which Citus does not delegate.
     pub fn without_delegation(&self) -> Datum {
         // SAFETY: the argument is an expression. The new nodes are allocated in the planner's memory context.
-        self.with_arguments(|_, argument| unsafe {
+        self.map_arguments(|_, argument| unsafe {
             let wrapper = pg_sys::palloc(size_of::<pg_sys::CoalesceExpr>());
             wrapper
                 .cast::<pg_sys::CoalesceExpr>()
@@ -106,7 +106,7 @@ impl PlannedCall<'_> {
     }
 
     /// Returns a copy of the call, with each argument expression replaced by `replace(position, argument)`.
-    fn with_arguments(&self, replace: impl Fn(usize, *mut c_void) -> *mut c_void) -> Datum {
+    fn map_arguments(&self, replace: impl Fn(usize, *mut c_void) -> *mut c_void) -> Datum {
         // SAFETY: changes only a copy of the call. Its arguments are a list of `length` expressions, or NIL.
         unsafe {
             let call = pg_sys::copyObjectImpl((&raw const *self.expression).cast())

@@ -69,13 +69,10 @@ pub fn is_internal_session() -> bool {
 
 /// Whether the current user has the LOGIN attribute, which Citus needs to connect to other nodes.
 pub fn can_log_in() -> bool {
-    let (cache, column) = (
-        pg_sys::SysCacheIdentifier::AUTHOID,
-        pg_sys::Anum_pg_authid_rolcanlogin,
-    );
-    syscache::attribute(cache, roles::current_user(), column, |value| {
-        value.value() as u8 != 0
-    }) == Some(true)
+    let cache = pg_sys::SysCacheIdentifier::AUTHOID;
+    let column = pg_sys::Anum_pg_authid_rolcanlogin;
+    let to_bool = |datum: Datum| datum.value() as u8 != 0;
+    syscache::attribute(cache, roles::current_user(), column, to_bool) == Some(true)
 }
 
 /// Returns the OID of the function with this signature, or `None` if the installed version of the extension lacks the
@@ -101,7 +98,8 @@ pub fn node_holding_key<'a>(
     key: [Text<'a>; 3],
 ) -> Option<i64> {
     // `idempotency_look` runs on the queried node, where `application_name` starts with `citus_run_command`. The
-    // condition on `application_name` keeps that node from querying other nodes in turn.
+    // condition on `application_name` keeps that node from querying other nodes in turn. The query returns the
+    // node's ID if the key is held there, the negated ID if the node failed, and otherwise no row.
     let query =
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,
@@ -110,6 +108,7 @@ pub fn node_holding_key<'a>(
                                  $1, $2, $3, $4)], false) AS r
           WHERE NOT starts_with(current_setting('application_name'), 'citus_run_command')
             AND n.nodeid = {node} AND (r.result <> '' OR NOT r.success)";
+    // The shard ID 0 stands for all shards.
     let nodes = select_bigints(&format!(
         "SELECT DISTINCT nodeid::int8
            FROM pg_dist_shard JOIN pg_dist_placement USING (shardid) JOIN pg_dist_node USING (groupid)

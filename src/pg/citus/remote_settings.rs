@@ -86,7 +86,7 @@ fn set_remotely(name: &str, value: &str) {
     });
 }
 
-/// Runs `f` with an output of timestamps that other nodes read correctly. Citus sends timestamps as text, in the
+/// Runs `f` with settings under which other nodes read timestamps correctly. Citus sends timestamps as text, in the
 /// session's `DateStyle` and `TimeZone`. An ordinary time zone is kept, because triggers may depend on it.
 pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
     let iso = (c"DateStyle", c"ISO");
@@ -106,19 +106,20 @@ pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
 fn has_unreadable_offset() -> bool {
     // Only a POSIX specification can have such an offset, and its rules are the same in every year.
     const ANY_TIME: pg_sys::pg_time_t = 1_800_000_000;
-    let (mut before, mut after) = (0, 0);
+    // The offsets from UTC, in seconds, on either side of the next daylight saving time transition.
+    let (mut offset_before, mut offset_after) = (0, 0);
     // SAFETY: the session always has a time zone, and the other pointers are valid during the call.
     unsafe {
         let zone = pg_sys::session_timezone;
         pg_sys::pg_next_dst_boundary(
             &ANY_TIME,
-            &mut before,
+            &mut offset_before,
             &mut 0,
             &mut 0,
-            &mut after,
+            &mut offset_after,
             &mut 0,
             zone,
         );
     }
-    before.abs().max(after.abs()) >= 16 * 3600
+    offset_before.abs().max(offset_after.abs()) >= 16 * 3600
 }

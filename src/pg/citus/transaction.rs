@@ -24,6 +24,7 @@ struct Receiver<'f> {
 pub fn atomically<T>(f: impl FnOnce() -> T) -> T {
     // SAFETY: the caller's memory context outlives this function.
     let memory = unsafe { Memory::current() };
+    // `inside_executor` takes an `FnMut`, so `f` and its result are passed through options.
     let (mut f, mut result) = (Some(f), None);
     inside_executor(&mut || result = f.take().map(|f| memory.switch_to(f)));
     result.unwrap_or_else(|| unreachable!("SELECT without FROM returns one row"))
@@ -63,6 +64,7 @@ fn inside_executor(on_row: &mut dyn FnMut()) {
     }
 }
 
+/// The `receiveSlot` callback of [`Receiver`]. Calls `on_row`, and returns true to let the executor continue.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn receive_row(
     _row: *mut pg_sys::TupleTableSlot,

@@ -23,9 +23,9 @@ impl Horizon {
         // lengths of its arrays.
         unsafe {
             let snapshot = &*pg_sys::GetLatestSnapshot();
-            let top = (0..snapshot.xcnt as usize).map(|n| *snapshot.xip.add(n));
-            let nested = (0..snapshot.subxcnt as usize).map(|n| *snapshot.subxip.add(n));
-            let mut running: Vec<u64> = top.chain(nested).map(widen).collect();
+            let top_level = (0..snapshot.xcnt as usize).map(|n| *snapshot.xip.add(n));
+            let subtransactions = (0..snapshot.subxcnt as usize).map(|n| *snapshot.subxip.add(n));
+            let mut running: Vec<u64> = top_level.chain(subtransactions).map(widen).collect();
             running.sort_unstable();
             // The snapshot's lists of running transactions omit this transaction's own IDs and, after an overflow,
             // subtransaction IDs. An omitted ID below `end` would count as ended, so `end` must not exceed any omitted

@@ -48,17 +48,17 @@ fn quorum() -> Option<usize> {
 pub fn have_confirmed(confirmation: Confirmation, lsn: XLogRecPtr) -> bool {
     // SAFETY: `WalSndCtl` lives as long as the server. The LSN is an aligned machine word that only increases, so a
     // read without `SyncRepLock` at worst returns an older, lower position.
-    let released =
+    let confirmed_lsn =
         unsafe { AtomicU64::from_ptr(&raw mut (*pg_sys::WalSndCtl).lsn[confirmation as usize]) };
-    // After a restart or a configuration change, `released` is not updated until a standby sends a status message,
+    // After a restart or a configuration change, `confirmed_lsn` is not updated until a standby sends a status message,
     // which an idle standby does only every `wal_receiver_status_interval`. The positions of the connected standbys are
     // therefore checked too.
-    released.load(Ordering::Relaxed) >= lsn
-        || quorum().is_some_and(|quorum| connected_at(confirmation, lsn) >= quorum)
+    confirmed_lsn.load(Ordering::Relaxed) >= lsn
+        || quorum().is_some_and(|quorum| count_standbys_at(confirmation, lsn) >= quorum)
 }
 
 /// The number of connected synchronous standbys that have reached `lsn`.
-fn connected_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
+fn count_standbys_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
     let position = |standby: pg_sys::SyncRepStandbyData| match confirmation {
         Confirmation::Write => standby.write,
         Confirmation::Flush => standby.flush,
@@ -86,6 +86,7 @@ pub fn wait(confirmation: Confirmation, lsn: XLogRecPtr, limit: Option<Duration>
         if limit.is_some_and(|limit| elapsed >= limit) {
             return false;
         }
+        // Poll less often as the wait gets longer.
         sleep((elapsed / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
         pg_sys::check_for_interrupts!();
         reload_configuration();

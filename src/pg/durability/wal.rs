@@ -4,7 +4,7 @@ use crate::pg::compat;
 use crate::pg::durability::horizon::widen;
 use pgrx::pg_sys::{self, XLogRecPtr};
 
-const PAGE: u64 = pg_sys::XLOG_BLCKSZ as u64;
+const PAGE_SIZE: u64 = pg_sys::XLOG_BLCKSZ as u64;
 
 /// The index of `XactTruncationLock`, a macro that pgrx does not bind. PostgreSQL does not renumber its named locks.
 const XACT_TRUNCATION_LOCK: usize = 44;
@@ -28,13 +28,13 @@ pub fn insert_position() -> XLogRecPtr {
 /// Converts the start of the next WAL record to the end of the previous record. The two differ by a page header when a
 /// record fills its page, and `XLogFlush` rejects a position past the last record.
 fn record_end(next_record: XLogRecPtr, segment_size: u64) -> XLogRecPtr {
-    let header = if next_record % segment_size < PAGE {
+    let header_size = if next_record % segment_size < PAGE_SIZE {
         size_of::<pg_sys::XLogLongPageHeaderData>()
     } else {
         size_of::<pg_sys::XLogPageHeaderData>()
     } as u64;
-    if next_record % PAGE == header {
-        next_record - header
+    if next_record % PAGE_SIZE == header_size {
+        next_record - header_size
     } else {
         next_record
     }
@@ -51,7 +51,7 @@ pub fn flush(lsn: XLogRecPtr) {
 /// cannot apply a partial record.
 pub fn flush_partial_record() -> XLogRecPtr {
     let position = flush_position();
-    if position.is_multiple_of(PAGE) {
+    if position.is_multiple_of(PAGE_SIZE) {
         flush(insert_position());
     }
     position
@@ -84,11 +84,10 @@ mod tests {
     #[test]
     fn a_position_after_a_page_header_moves_to_the_page_boundary() {
         const SEGMENT: u64 = 16 << 20;
+        // A segment's first page has a header of 40 bytes, and the others have one of 24.
+        let second_page = SEGMENT + PAGE_SIZE;
         assert_eq!(record_end(SEGMENT + 40, SEGMENT), SEGMENT);
-        assert_eq!(record_end(SEGMENT + PAGE + 24, SEGMENT), SEGMENT + PAGE);
-        assert_eq!(
-            record_end(SEGMENT + PAGE + 40, SEGMENT),
-            SEGMENT + PAGE + 40
-        );
+        assert_eq!(record_end(second_page + 24, SEGMENT), second_page);
+        assert_eq!(record_end(second_page + 40, SEGMENT), second_page + 40);
     }
 }

@@ -52,12 +52,13 @@ impl<'a> Node<'a> {
         Self::from_container(json.bytes())
     }
 
+    /// Reads the top-level container of a `jsonb` value. A scalar is unwrapped from its one-element array.
     pub(super) fn from_container(bytes: &'a [u8]) -> Self {
         let container = Container(bytes);
         if container.is_object() {
             Node::Object(container)
-        } else if container.word(0) & header::SCALAR != 0 {
-            container.cursor(0).next(container)
+        } else if container.read_word(0) & header::SCALAR != 0 {
+            container.cursor_at(0).next_value(container)
         } else {
             Node::Array(container)
         }
@@ -80,10 +81,13 @@ impl<'a> Node<'a> {
         let (mut low, mut high) = (0, object.len());
         while low < high {
             let middle = low.midpoint(high);
-            match key_order(object.cursor(middle).next_key(object), key) {
+            match key_order(object.cursor_at(middle).next_key(object), key) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Greater => high = middle,
-                Ordering::Equal => return Some(object.cursor(object.len() + middle).next(object)),
+                Ordering::Equal => {
+                    // The values follow all the keys.
+                    return Some(object.cursor_at(object.len() + middle).next_value(object));
+                }
             }
         }
         None
@@ -96,8 +100,8 @@ impl<'a> Node<'a> {
         Children {
             container,
             remaining,
-            keys: is_object.then(|| container.cursor(0)),
-            values: container.cursor(if is_object { remaining } else { 0 }),
+            keys: is_object.then(|| container.cursor_at(0)),
+            values: container.cursor_at(if is_object { remaining } else { 0 }),
         }
     }
 }
@@ -122,7 +126,7 @@ pub struct Container<'a>(&'a [u8]);
 impl<'a> Container<'a> {
     /// The number of elements or members.
     pub fn len(self) -> usize {
-        (self.word(0) & SIZE_MASK) as usize
+        (self.read_word(0) & SIZE_MASK) as usize
     }
 
     pub fn bytes(self) -> &'a [u8] {
@@ -130,20 +134,24 @@ impl<'a> Container<'a> {
     }
 
     fn is_object(self) -> bool {
-        self.word(0) & header::OBJECT != 0
+        self.read_word(0) & header::OBJECT != 0
     }
 
+    /// Reads the 32-bit word at `index`. Word 0 is the header, and the children's entries follow it.
     #[inline]
-    fn word(self, index: usize) -> u32 {
+    fn read_word(self, index: usize) -> u32 {
         let bytes = &self.0[WORD * index..WORD * (index + 1)];
         u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
     }
 
-    fn cursor(self, index: usize) -> Cursor {
-        let data = WORD * (1 + self.len() * if self.is_object() { 2 } else { 1 });
+    /// Returns a cursor at entry `index`. The offset of its data is the sum of the preceding lengths, back to the
+    /// nearest entry that holds an offset.
+    fn cursor_at(self, index: usize) -> Cursor {
+        let entries_per_child = if self.is_object() { 2 } else { 1 };
+        let data = WORD * (1 + self.len() * entries_per_child);
         let mut start = data;
         for previous in (0..index).rev() {
-            let entry = self.word(1 + previous);
+            let entry = self.read_word(1 + previous);
             start += (entry & SIZE_MASK) as usize;
             if entry & entry::HAS_OFFSET != 0 {
                 break;
@@ -169,9 +177,10 @@ impl Cursor {
     #[inline]
     fn advance(&mut self, container: Container<'_>) -> (u32, usize, usize) {
         self.index += 1;
-        let (entry, start) = (container.word(self.index), self.start);
+        let (entry, start) = (container.read_word(self.index), self.start);
         let has_offset = entry & entry::HAS_OFFSET != 0;
-        self.start = (entry & SIZE_MASK) as usize + if has_offset { self.data } else { start };
+        let base = if has_offset { self.data } else { start };
+        self.start = base + (entry & SIZE_MASK) as usize;
         (entry & entry::TYPE_MASK, start, self.start)
     }
 
@@ -182,7 +191,7 @@ impl Cursor {
     }
 
     #[inline]
-    fn next<'a>(&mut self, container: Container<'a>) -> Node<'a> {
+    fn next_value<'a>(&mut self, container: Container<'a>) -> Node<'a> {
         let (kind, start, end) = self.advance(container);
         let aligned = || &container.0[start.next_multiple_of(WORD)..end];
         match kind {
@@ -219,6 +228,6 @@ impl<'a> Iterator for Children<'a> {
             Some(keys) => keys.next_key(self.container),
             None => &[],
         };
-        Some((key, self.values.next(self.container)))
+        Some((key, self.values.next_value(self.container)))
     }
 }

@@ -21,20 +21,18 @@ pub struct TextSize {
 pub fn measure(json: Json<'_>) -> TextSize {
     let root = Node::from_json(json);
     let mut size = TextSize {
-        bytes: own_length(root),
+        bytes: shallow_length(root),
         levels: usize::from(root.container().is_some()),
         has_special_number: is_special_number(root),
     };
     let (mut children, mut ancestors) = (root.children(), Vec::new());
     loop {
         while let Some((key, child)) = children.next() {
-            size.bytes += escaped_length(key) + own_length(child);
+            size.bytes += escaped_length(key) + shallow_length(child);
             size.has_special_number |= is_special_number(child);
             if child.container().is_some() {
-                allocator::push(
-                    &mut ancestors,
-                    core::mem::replace(&mut children, child.children()),
-                );
+                let siblings = core::mem::replace(&mut children, child.children());
+                allocator::push(&mut ancestors, siblings);
                 size.levels = size.levels.max(ancestors.len() + 1);
             }
         }
@@ -51,33 +49,34 @@ fn is_special_number(node: Node<'_>) -> bool {
 
 /// The text length of a scalar, or of a container's brackets, separators and key quotes, in bytes.
 #[inline]
-fn own_length(node: Node<'_>) -> usize {
-    let list = |length: usize| "[]".len() + ", ".len() * length.saturating_sub(1);
+fn shallow_length(node: Node<'_>) -> usize {
+    let punctuation = |count: usize| "[]".len() + ", ".len() * count.saturating_sub(1);
     match node {
-        Node::Null | Node::Bool(true) => "true".len(),
+        Node::Null => "null".len(),
+        Node::Bool(true) => "true".len(),
         Node::Bool(false) => "false".len(),
         Node::Number(number) => number.text_size(),
-        Node::String(string) => 2 + escaped_length(string),
-        Node::Array(array) => list(array.len()),
-        Node::Object(object) => list(object.len()) + r#""": "#.len() * object.len(),
+        Node::String(string) => r#""""#.len() + escaped_length(string),
+        Node::Array(array) => punctuation(array.len()),
+        Node::Object(object) => punctuation(object.len()) + r#""": "#.len() * object.len(),
     }
 }
 
 /// The length of a string with its escapes, without quotes.
 fn escaped_length(content: &[u8]) -> usize {
     let is_escaped = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
-    let plain = content.len();
+    let unescaped = content.len();
     // Most strings have no escapes; the compiler vectorizes this loop.
     if !content
         .iter()
         .fold(false, |any, &byte| any | is_escaped(byte))
     {
-        return plain;
+        return unescaped;
     }
-    let more = content.iter().map(|&byte| match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 8 | 12 => 1,
-        0..b' ' => 5,
+    let extra_bytes = content.iter().map(|&byte| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | b'\x08' | b'\x0C' => 1,
+        0..b' ' => r"\u0000".len() - 1,
         _ => 0,
     });
-    plain + more.sum::<usize>()
+    unescaped + extra_bytes.sum::<usize>()
 }

@@ -11,9 +11,9 @@ mod tests {
     use pgrx::AnyElement;
 
     /// Calls `check` for each value that a query returns, passing the size and text that the server computes for it.
-    fn each(values: &str, mut check: impl FnMut(Json<'_>, TextSize, &str)) {
+    fn for_each_value(query: &str, mut check: impl FnMut(Json<'_>, TextSize, &str)) {
         let sql = format!(
-            "SELECT j, octet_length(j::text)::bigint, pg_temp.levels(j)::bigint, j::text FROM ({values}) AS v (j)"
+            "SELECT j, octet_length(j::text)::bigint, pg_temp.levels(j)::bigint, j::text FROM ({query}) AS v (j)"
         );
         Spi::connect(|client| {
             let rows = client.select(&sql, None, &[]).expect("values");
@@ -37,7 +37,8 @@ mod tests {
         });
     }
 
-    fn setup() {
+    /// Creates `levels`, which returns the nesting depth of a value, and `any_json`, which returns a random value.
+    fn create_sql_helpers() {
         Spi::run(
             r#"
             CREATE FUNCTION pg_temp.levels(j jsonb) RETURNS int LANGUAGE plpgsql AS $$
@@ -73,16 +74,14 @@ mod tests {
     }
 
     #[pg_test]
-    fn lengths_are_those_of_the_server() {
-        setup();
+    fn measured_size_matches_the_servers_text() {
+        create_sql_helpers();
         let check = |json: Json<'_>, expected: TextSize, text: &str| {
             assert_eq!(measure(json), expected, "{text:.300}");
         };
-        each(
-            "SELECT pg_temp.any_json(3) FROM generate_series(1, 200)",
-            check,
-        );
-        each(
+        let random_values = "SELECT pg_temp.any_json(3) FROM generate_series(1, 200)";
+        for_each_value(random_values, check);
+        for_each_value(
             r#"SELECT j::jsonb FROM unnest(ARRAY['null', '[]', '{}', '""', '0', '-0.0', '[[]]', '{"": {}}',
                  '"\u0001\u001f\"\\\b\f\n\r\t/\u007f\u0080é😀"', '{"\"": "\\"}', '1e131071', '-1e-16383',
                  '[0.00000000000000000000000000001000, 1e63, 1e64, 1e255, 1e256, 1e-255, 1e-256]']) AS j
@@ -94,39 +93,32 @@ mod tests {
 
     #[pg_test]
     fn values_are_written_as_the_server_writes_them() {
-        setup();
+        create_sql_helpers();
         let memory = Memory::for_test();
         let values = "SELECT jsonb_build_array(pg_temp.any_json(2)) FROM generate_series(1, 200)
                       UNION ALL SELECT pg_temp.any_json(0) FROM generate_series(1, 200)";
-        each(values, |json, _, text| {
+        for_each_value(values, |json, _, text| {
             let value: serde_json::Value = serde_json::from_str(text).expect("JSON");
-            assert_eq!(
-                jsonb::copy(memory, &json::serialize(&value)),
-                json,
-                "{text:.300}"
-            );
+            let written = jsonb::copy(memory, &json::serialize(&value));
+            assert_eq!(written, json, "{text:.300}");
         });
-        each("SELECT 'null'::jsonb", |json, _, _| {
+        for_each_value("SELECT 'null'::jsonb", |json, _, _| {
             assert!(json == Json::null() && jsonb::is_null(json));
         });
         let powers = (0..19).map(|exponent| 10_i64.pow(exponent));
-        for number in powers
-            .flat_map(|n| [n - 1, n, n + 1, -n])
-            .chain([i64::MAX, i64::MIN])
-        {
+        let near_powers = powers.flat_map(|n| [n - 1, n, n + 1, -n]);
+        for number in near_powers.chain([i64::MAX, i64::MIN]) {
             for key in ["amount", "balance", "", "a", "four", "exact123"] {
-                each(
-                    &format!("SELECT jsonb_build_object('{key}', {number})"),
-                    |json, _, text| {
-                        assert_eq!(jsonb::object(memory, key, number), json, "{text}");
-                    },
-                );
+                let query = format!("SELECT jsonb_build_object('{key}', {number})");
+                for_each_value(&query, |json, _, text| {
+                    assert_eq!(jsonb::object(memory, key, number), json, "{text}");
+                });
             }
         }
     }
 
     #[pg_test]
-    fn trimmed_texts_are_those_of_the_server() {
+    fn trimmed_text_matches_trim_scale() {
         let numbers = "SELECT to_jsonb(n) FROM (
                 SELECT sign * (digits || 'e' || exponent)::numeric
                   FROM unnest('{1,-1}'::int[]) AS sign,
@@ -134,8 +126,8 @@ mod tests {
                        unnest('{0,1,2,3,4,5,60,61,62,63,64,65,66,67,68,69,70,71,72,-1,-2,-3,-4,-5,-60,-61,-62,-63,-64,-65,-66,-67,-68,-69,-70,-71,300,-300,10000,-10000}'::text[]) AS exponent
                 UNION ALL SELECT ((random() - 0.5) * 10 ^ (random() * 30))::numeric * ('1e' || floor(random() * 100 - 50))::numeric
                   FROM generate_series(1, 1000)) AS v (n)";
-        setup();
-        each(numbers, |json, _, text| {
+        create_sql_helpers();
+        for_each_value(numbers, |json, _, text| {
             let Node::Number(number) = Node::from_json(json) else {
                 panic!("not a number: {text:.300}");
             };

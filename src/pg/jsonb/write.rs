@@ -15,16 +15,16 @@ pub struct Writer<'b> {
     /// The output, initially zeroed. It is empty during the measuring pass.
     buffer: &'b mut [u8],
     length: usize,
-    open: Vec<OpenContainer>,
+    /// The containers that have been begun and not yet ended, outermost first.
+    stack: Vec<OpenContainer>,
 }
 
 struct OpenContainer {
-    /// The buffer offset of the container's first entry. `data` is the offset of the first child's data, and `child`
-    /// the offset of the next child to write. All three are in bytes.
-    entries: usize,
-    data: usize,
-    child: usize,
-    written: usize,
+    /// The byte offsets in the buffer of the first entry, of the first child's data, and of the next child's data.
+    entries_start: usize,
+    data_start: usize,
+    child_start: usize,
+    entries_written: usize,
 }
 
 impl<'b> Writer<'b> {
@@ -33,36 +33,40 @@ impl<'b> Writer<'b> {
         let mut writer = Writer {
             buffer,
             length: 0,
-            open: Vec::new(),
+            stack: Vec::new(),
         };
         write(&mut writer);
-        assert!(writer.open.is_empty() && writer.length > 0);
+        assert!(writer.stack.is_empty() && writer.length > 0);
         assert!(writer.buffer.is_empty() || writer.buffer.len() == writer.length);
         writer.length
     }
 
     /// Begins an array. Write `length` values, then call [`Writer::end`].
     pub fn begin_array(&mut self, length: usize) {
-        self.begin(header::ARRAY | length as u32, length);
+        self.begin_container(header::ARRAY | length as u32, length);
     }
 
     /// Begins an object with these keys, which must be in `key_order`. Write their values, then call [`Writer::end`].
     pub fn begin_object<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
         let length = keys.clone().count();
-        self.begin(header::OBJECT | length as u32, 2 * length);
+        self.begin_container(header::OBJECT | length as u32, 2 * length);
         keys.for_each(|key| self.value(Node::String(key)));
     }
 
+    /// Ends the innermost array or object. Panics unless all its children have been written.
     pub fn end(&mut self) {
-        let is_full = |open: OpenContainer| open.entries + WORD * open.written == open.data;
-        assert!(self.open.pop().is_some_and(is_full));
+        let is_full = |container: OpenContainer| {
+            container.entries_start + WORD * container.entries_written == container.data_start
+        };
+        assert!(self.stack.pop().is_some_and(is_full));
         self.add_entry(entry::CONTAINER);
     }
 
     /// Copies a value unchanged, so numbers keep their scale.
     pub fn value(&mut self, node: Node<'_>) {
-        if self.open.is_empty() && node.container().is_none() {
-            self.begin(header::ARRAY | header::SCALAR | 1, 1);
+        if self.stack.is_empty() && node.container().is_none() {
+            // A top-level scalar is stored as a one-element array.
+            self.begin_container(header::ARRAY | header::SCALAR | 1, 1);
             self.value(node);
             return self.end();
         }
@@ -77,41 +81,43 @@ impl<'b> Writer<'b> {
         if matches!(kind, entry::NUMBER | entry::CONTAINER) {
             self.length = self.length.next_multiple_of(WORD);
         }
-        self.put(self.length, bytes);
+        self.write_at(self.length, bytes);
         self.length += bytes.len();
         self.add_entry(kind);
     }
 
-    fn begin(&mut self, header: u32, entries: usize) {
+    /// Writes a container's header, and leaves room for its entries.
+    fn begin_container(&mut self, header: u32, entry_count: usize) {
         let start = self.length.next_multiple_of(WORD);
-        self.put(start, &header.to_ne_bytes());
-        self.length = start + WORD * (1 + entries);
+        self.write_at(start, &header.to_ne_bytes());
+        self.length = start + WORD * (1 + entry_count);
         let container = OpenContainer {
-            entries: start + WORD,
-            data: self.length,
-            child: self.length,
-            written: 0,
+            entries_start: start + WORD,
+            data_start: self.length,
+            child_start: self.length,
+            entries_written: 0,
         };
-        allocator::push(&mut self.open, container);
+        allocator::push(&mut self.stack, container);
     }
 
     /// Writes the parent container's entry (type, and length or offset) for the child that was just written.
     fn add_entry(&mut self, kind: u32) {
-        let Some(parent) = self.open.last_mut() else {
+        let Some(parent) = self.stack.last_mut() else {
             return;
         };
-        let size = if parent.written % entry::OFFSET_STRIDE == 0 {
-            entry::HAS_OFFSET | (self.length - parent.data) as u32
+        let size = if parent.entries_written % entry::OFFSET_STRIDE == 0 {
+            entry::HAS_OFFSET | (self.length - parent.data_start) as u32
         } else {
-            (self.length - parent.child) as u32
+            (self.length - parent.child_start) as u32
         };
-        let offset = parent.entries + WORD * parent.written;
-        parent.written += 1;
-        parent.child = self.length;
-        self.put(offset, &(kind | size).to_ne_bytes());
+        let offset = parent.entries_start + WORD * parent.entries_written;
+        parent.entries_written += 1;
+        parent.child_start = self.length;
+        self.write_at(offset, &(kind | size).to_ne_bytes());
     }
 
-    fn put(&mut self, offset: usize, bytes: &[u8]) {
+    /// Copies `bytes` into the buffer. Does nothing during the measuring pass.
+    fn write_at(&mut self, offset: usize, bytes: &[u8]) {
         if !self.buffer.is_empty() {
             self.buffer[offset..offset + bytes.len()].copy_from_slice(bytes);
         }

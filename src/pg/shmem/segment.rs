@@ -7,10 +7,10 @@ use core::sync::atomic::AtomicU64;
 use pgrx::pg_sys;
 
 /// The number of 64-bit words in the array, which takes 384 KiB.
-const WORDS: usize = 48 * 1024;
+const WORD_COUNT: usize = 48 * 1024;
 
 /// The contents of the segment.
-pub type Words = [AtomicU64; WORDS];
+pub type Words = [AtomicU64; WORD_COUNT];
 
 /// The name of the shared memory segment. Change the name whenever the segment's layout changes, because sessions that
 /// loaded an older version of the library can still be attached.
@@ -22,11 +22,12 @@ mod version {
     use super::*;
     use crate::pg::subtransaction;
 
+    /// Does nothing, because the segment is created on first use.
     pub fn reserve() {}
 
+    /// Returns the array, or the reason why it is unavailable. The first session to attach creates the segment, and
+    /// gets an error if there is not enough memory. A subtransaction catches that error, so that the call succeeds.
     pub fn attach() -> Result<&'static Words, &'static str> {
-        // The first session to attach creates the segment, and gets an error if there is not enough memory. The
-        // subtransaction catches that error, so that the call does not fail.
         subtransaction::run(
             || {
                 // SAFETY: the name is NUL-terminated, and `prepare` zeroes the segment. It is aligned, stays mapped for
@@ -54,7 +55,7 @@ mod version {
         )
     }
 
-    // This callback needs no `#[pg_guard]`, because it neither calls PostgreSQL nor panics.
+    /// Zeroes a new segment. Needs no `#[pg_guard]`, because it neither calls PostgreSQL nor panics.
     unsafe extern "C-unwind" fn prepare(
         memory: *mut core::ffi::c_void,
         #[cfg(not(any(feature = "pg17", feature = "pg18")))] _argument: *mut core::ffi::c_void,
@@ -79,43 +80,45 @@ mod version {
 
     thread_local! {
         /// The previous `shmem_request_hook` and `shmem_startup_hook`.
-        static OTHERS: Cell<(ShmemHook, ShmemHook)> = const { Cell::new((None, None)) };
+        static PREVIOUS_HOOKS: Cell<(ShmemHook, ShmemHook)> = const { Cell::new((None, None)) };
     }
 
+    /// Installs the hooks that allocate the array, if the library is being preloaded.
     pub fn reserve() {
         // SAFETY: sets variables of the single-threaded postmaster. The hooks live as long as the library, which is
         // never unloaded.
         unsafe {
             if pg_sys::process_shared_preload_libraries_in_progress {
-                OTHERS.set((pg_sys::shmem_request_hook, pg_sys::shmem_startup_hook));
+                PREVIOUS_HOOKS.set((pg_sys::shmem_request_hook, pg_sys::shmem_startup_hook));
                 pg_sys::shmem_request_hook = Some(request);
                 pg_sys::shmem_startup_hook = Some(start);
             }
         }
     }
 
+    /// The `shmem_request_hook`, which reserves room for the array.
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn request() {
         allocator::with_spare_block(|| {
-            // SAFETY: this runs as `shmem_request_hook`, where calling the previous hook and requesting memory are
-            // allowed.
+            // SAFETY: this hook may call the previous one, and may request memory.
             unsafe {
-                if let Some(other) = OTHERS.get().0 {
-                    other();
+                if let Some(previous_hook) = PREVIOUS_HOOKS.get().0 {
+                    previous_hook();
                 }
                 pg_sys::RequestAddinShmemSpace(size_of::<Words>());
             }
         });
     }
 
+    /// The `shmem_startup_hook`, which allocates and zeroes the array.
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn start() {
         allocator::with_spare_block(|| {
             // SAFETY: the postmaster calls this after creating shared memory, at startup and after a crash, when no
             // backend is running.
             unsafe {
-                if let Some(other) = OTHERS.get().1 {
-                    other();
+                if let Some(previous_hook) = PREVIOUS_HOOKS.get().1 {
+                    previous_hook();
                 }
                 let mut found = false;
                 let memory = pg_sys::ShmemInitStruct(NAME.as_ptr(), size_of::<Words>(), &mut found);
@@ -127,6 +130,7 @@ mod version {
         });
     }
 
+    /// Returns the array, or the reason why it is unavailable.
     pub fn attach() -> Result<&'static Words, &'static str> {
         // SAFETY: the pointer is null, or points to shared memory that lives as long as the server and is modified only
         // through atomics.

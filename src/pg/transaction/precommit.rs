@@ -5,7 +5,7 @@
 //! remote commit, so the check's callback is registered again after each statement of a transaction that needs it.
 
 use crate::pg::memory::allocator;
-use crate::pg::transaction::check;
+use crate::pg::transaction::run_precommit_check;
 use crate::pg::unguarded;
 use core::cell::Cell;
 use core::ffi::{c_char, c_void};
@@ -17,33 +17,33 @@ thread_local! {
     static IS_NEEDED: Cell<bool> = const { Cell::new(false) };
     /// The previously installed hooks, to which this module's hooks chain. `None` until the session first calls
     /// `check_first`.
-    static HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
+    static PREVIOUS_HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
 }
 
 #[derive(Clone, Copy)]
 struct Hooks {
-    query: pg_sys::ExecutorEnd_hook_type,
-    command: pg_sys::ProcessUtility_hook_type,
+    executor_end: pg_sys::ExecutorEnd_hook_type,
+    process_utility: pg_sys::ProcessUtility_hook_type,
 }
 
 /// Makes the pre-commit check ([`super::Callbacks::check`]) run before the transaction callbacks of other libraries,
 /// for the rest of this transaction.
 pub fn check_first() {
-    if HOOKS.get().is_none() {
+    if PREVIOUS_HOOKS.get().is_none() {
         // SAFETY: reads and sets backend-local variables; our hooks live as long as the library, which is never
         // unloaded, and call the previous ones.
         unsafe {
-            HOOKS.set(Some(Hooks {
-                query: pg_sys::ExecutorEnd_hook,
-                command: pg_sys::ProcessUtility_hook,
+            PREVIOUS_HOOKS.set(Some(Hooks {
+                executor_end: pg_sys::ExecutorEnd_hook,
+                process_utility: pg_sys::ProcessUtility_hook,
             }));
             pg_sys::ExecutorEnd_hook = Some(query_ended);
             pg_sys::ProcessUtility_hook = Some(command_ended);
         }
     }
     IS_NEEDED.set(true);
-    // SAFETY: `register` owns nothing that needs dropping.
-    unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| register()) };
+    // SAFETY: `move_callback_first` owns nothing that needs dropping.
+    unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| move_callback_first()) };
 }
 
 /// Stops re-registering the pre-commit check. Called at the end of each transaction.
@@ -51,9 +51,11 @@ pub fn clear() {
     IS_NEEDED.set(false);
 }
 
+/// If this transaction needs the check, registers [`about_to_end`] again, so that the server calls it first.
+///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
-unsafe fn register() {
+unsafe fn move_callback_first() {
     if IS_NEEDED.get() {
         // SAFETY: the callback lives as long as the library. Unregistering it is harmless if it is not registered.
         unsafe {
@@ -63,6 +65,7 @@ unsafe fn register() {
     }
 }
 
+/// The transaction callback that runs the check before COMMIT or PREPARE.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut c_void) {
     allocator::with_spare_block(|| {
@@ -73,7 +76,7 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
             // Stop re-registering this callback. Later callbacks may run statements, and the callback list must not
             // change while the server iterates over it.
             IS_NEEDED.set(false);
-            check();
+            run_precommit_check();
         }
     });
 }
@@ -83,9 +86,9 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
 unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
     // SAFETY: the server's argument is passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
-        let next = HOOKS.get().and_then(|hooks| hooks.query);
+        let next = PREVIOUS_HOOKS.get().and_then(|hooks| hooks.executor_end);
         next.unwrap_or(unguarded::standard_ExecutorEnd)(query);
-        register();
+        move_callback_first();
     }
 }
 
@@ -103,7 +106,7 @@ unsafe extern "C-unwind" fn command_ended(
 ) {
     // SAFETY: the server's arguments are passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
-        let next = HOOKS.get().and_then(|hooks| hooks.command);
+        let next = PREVIOUS_HOOKS.get().and_then(|hooks| hooks.process_utility);
         next.unwrap_or(unguarded::standard_ProcessUtility)(
             statement,
             source,
@@ -114,6 +117,6 @@ unsafe extern "C-unwind" fn command_ended(
             receiver,
             completion,
         );
-        register();
+        move_callback_first();
     }
 }
