@@ -8,7 +8,7 @@ use crate::value::Json;
 use core::fmt::Display;
 
 /// Rejects a body that exceeds `limit` bytes, is nested too deeply or has a number that is not finite. Call this before
-/// storing anything.
+/// storing anything. `what` names the body in the error message.
 pub fn check(what: impl Display, json: Json<'_>, limit: usize) -> Result<()> {
     let hint = "Pass a smaller value, or raise the limit with configure_operation().";
     check_body(what, json, limit, hint)
@@ -30,15 +30,15 @@ fn check_body(what: impl Display, json: Json<'_>, limit: usize, hint: &'static s
     if size > limit {
         return Err(Error::too_large(what, size, limit, hint));
     }
-    let text = text_size::measure(json);
-    if text.has_special_number {
+    let measured = text_size::measure(json);
+    if measured.has_special_number {
         return Err(Error::not_finite(what));
     }
-    if text.bytes > limit {
-        return Err(Error::too_large_as_text(what, text.bytes, limit, hint));
+    if measured.bytes > limit {
+        return Err(Error::too_large_as_text(what, measured.bytes, limit, hint));
     }
-    if text.levels > MAX_BODY_LEVELS {
-        return Err(Error::too_deep(what, text.levels));
+    if measured.levels > MAX_BODY_LEVELS {
+        return Err(Error::too_deep(what, measured.levels));
     }
     Ok(())
 }

@@ -105,8 +105,8 @@ impl Contract {
     /// Returns the default settings as a JSON object keyed by column name.
     pub fn defaults() -> OwnedJson {
         let row = json::serialize(&Contract::default());
-        let empty = json::serialize(&serde_json::Map::new());
-        json::with_member(&row, DEFAULT_VALUES, empty.node())
+        let empty_object = json::serialize(&serde_json::Map::new());
+        json::with_member(&row, DEFAULT_VALUES, empty_object.node())
     }
 
     /// Whether records store the whole request and compare it for plain equality.
@@ -120,7 +120,7 @@ impl Contract {
     }
 
     /// Whether an error with this SQLSTATE is stored as a business refusal.
-    pub fn saves(&self, sqlstate: &str) -> bool {
+    pub fn saves_refusal(&self, sqlstate: &str) -> bool {
         // SQLSTATE classes 72 and F0 are server failures and are never stored. The CHECK constraint of
         // `operation_contract` still accepts them in `refusal_sqlstates`, so that old dumps can be restored.
         let is_server_failure = sqlstate.starts_with("72") || sqlstate.starts_with("F0");
@@ -144,17 +144,18 @@ mod microseconds {
         deserializer: D,
     ) -> Result<T, D::Error> {
         let interval = Interval::deserialize(deserializer)?;
-        let time = interval_microseconds(interval.months(), interval.days(), interval.micros());
-        let time = i64::try_from(time).unwrap_or(i64::MAX);
-        Ok(time.into())
+        let length = interval_microseconds(interval.months(), interval.days(), interval.micros());
+        let length = i64::try_from(length).unwrap_or(i64::MAX);
+        Ok(length.into())
     }
 
     pub fn serialize<S: Serializer, T: Copy + Into<Option<i64>>>(
-        time: &T,
+        length: &T,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        let time: Option<i64> = (*time).into();
-        time.map(|time| format!("{time} microseconds"))
+        let length: Option<i64> = (*length).into();
+        length
+            .map(|length| format!("{length} microseconds"))
             .serialize(serializer)
     }
 }
@@ -165,52 +166,52 @@ mod tests {
     use super::*;
     use pgrx::prelude::*;
 
-    fn contract(row: &str) -> Contract {
+    fn parse_contract(row: &str) -> Contract {
         let row: serde_json::Value = serde_json::from_str(row).expect("an object");
         Contract::from_row(json::serialize(&row).node()).expect("a contract")
     }
 
     #[pg_test]
     fn a_contract_is_parsed_from_its_row() {
-        let plain = contract("{}");
-        assert!(plain.defined && plain.stores_requests_plainly());
-        assert!(!plain.is_transient(503) && !plain.saves("P0001"));
-        let set = contract(
+        let default = parse_contract("{}");
+        assert!(default.defined && default.stores_requests_plainly());
+        assert!(!default.is_transient(503) && !default.saves_refusal("P0001"));
+        let custom = parse_contract(
             r#"{"save_refusals": true, "refusal_sqlstates": ["PT409"], "transient_statuses": [503]}"#,
         );
-        assert!(set.saves("PT409") && !set.saves("P0001"));
-        assert!(set.is_transient(503) && !set.is_transient(500));
-        let longest = contract(r#"{"lease": "400 days"}"#).lease;
+        assert!(custom.saves_refusal("PT409") && !custom.saves_refusal("P0001"));
+        assert!(custom.is_transient(503) && !custom.is_transient(500));
+        let longest = parse_contract(r#"{"lease": "400 days"}"#).lease;
         assert_eq!(longest, MAX_LEASE_DAYS * 86_400_000_000);
         // A multidimensional array is flattened.
-        assert!(contract(r#"{"transient_statuses": [[502], [503]]}"#).is_transient(503));
-        for other in [
+        assert!(parse_contract(r#"{"transient_statuses": [[502], [503]]}"#).is_transient(503));
+        for row in [
             r#"{"keep_request": "digest"}"#,
             r#"{"ignored_paths": ["/at"]}"#,
             r#"{"default_values": {"currency": "EUR"}}"#,
         ] {
-            assert!(!contract(other).stores_requests_plainly(), "{other}");
+            assert!(!parse_contract(row).stores_requests_plainly(), "{row}");
         }
     }
 
     #[pg_test]
     fn only_a_positive_retention_applies() {
         let retention =
-            |n: i64| contract(&format!(r#"{{"retention": "{n} microseconds"}}"#)).retention;
+            |n: i64| parse_contract(&format!(r#"{{"retention": "{n} microseconds"}}"#)).retention;
         assert_eq!([-1, 0, 1].map(retention), [None, None, Some(1)]);
     }
 
     #[pg_test]
     fn a_listed_server_failure_is_not_a_refusal() {
         let listed =
-            contract(r#"{"save_refusals": true, "refusal_sqlstates": ["72000", "F0001"]}"#);
-        assert!(!listed.saves("72000") && !listed.saves("F0001"));
+            parse_contract(r#"{"save_refusals": true, "refusal_sqlstates": ["72000", "F0001"]}"#);
+        assert!(!listed.saves_refusal("72000") && !listed.saves_refusal("F0001"));
     }
 
     #[pg_test]
     fn settings_are_parsed_in_every_interval_style() {
         #[derive(Debug, PartialEq, Deserialize)]
-        struct Declared {
+        struct Settings {
             #[serde(with = "microseconds")]
             retry_window: i64,
             #[serde(with = "microseconds")]
@@ -219,32 +220,33 @@ mod tests {
             lease: Option<i64>,
             max_key_bytes: Option<i32>,
             keep_request: StorageMode,
-            later: Option<bool>,
+            missing_column: Option<bool>,
         }
-        let text = |sql: &str| Spi::get_one::<String>(sql).expect(sql).expect(sql);
+        let query = |sql: &str| Spi::get_one::<String>(sql).expect(sql).expect(sql);
         for style in ["postgres", "postgres_verbose", "sql_standard", "iso_8601"] {
             for interval in [
                 "1 year 2 mons 3 days 04:05:06.789",
                 "1 mon -1 days",
                 "90 minutes",
             ] {
-                let row = text(&format!(
+                let row = query(&format!(
                     "SELECT to_jsonb(c)::text FROM (SELECT set_config('intervalstyle', '{style}', true)) AS s, \
                      jsonb_populate_record(NULL::operation_contract, '{{\"retry_window\": \"{interval}\", \
-                     \"tombstone_retention\": \"{interval}\", \"max_key_bytes\": 7, \"keep_request\": \"digest\"}}') AS c"
+                     \"tombstone_retention\": \"{interval}\", \"max_key_bytes\": 7, \
+                     \"keep_request\": \"digest\"}}') AS c"
                 ));
                 let row: serde_json::Value = serde_json::from_str(&row).expect("a row");
-                let microseconds = text(&format!(
+                let microseconds = query(&format!(
                     "SELECT trunc(EXTRACT(epoch FROM interval '{interval}') * 1000000)::text"
                 ));
                 let microseconds = microseconds.parse().expect("a number");
-                let expected = Declared {
+                let expected = Settings {
                     retry_window: microseconds,
                     tombstone_retention: Some(microseconds),
                     lease: None,
                     max_key_bytes: Some(7),
                     keep_request: StorageMode::Digest,
-                    later: None,
+                    missing_column: None,
                 };
                 assert_eq!(
                     json::deserialize(json::serialize(&row).node()),

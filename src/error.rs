@@ -36,9 +36,10 @@ macro_rules! errors {
         impl Error {
             $(#[cold]
             pub fn $function($($value: impl core::fmt::Display),*) -> Self {
-                Error::Reported(Box::new(super::build($sqlstate, $reason, [$(format_args!($text)),*])))
+                Error::Reported(Box::new(super::build_report($sqlstate, $reason, [$(format_args!($text)),*])))
             })*
 
+            /// The machine-readable reason, such as [`INVALID_ARGUMENT`](super::INVALID_ARGUMENT), if there is one.
             pub fn reason(&self) -> Option<&'static str> {
                 match self {
                     $(Error::$variant => Some($why).filter(|reason| !reason.is_empty()),)*
@@ -48,7 +49,7 @@ macro_rules! errors {
 
             pub fn report(self) -> ErrorReport {
                 match self {
-                    $(Error::$variant => super::build($code, $why, [$(format_args!($fixed)),*]),)*
+                    $(Error::$variant => super::build_report($code, $why, [$(format_args!($fixed)),*]),)*
                     Error::Reported(report) => *report,
                 }
             }
@@ -59,8 +60,12 @@ macro_rules! errors {
 mod list;
 pub use list::Error;
 
-/// Builds a report, without the fields that are empty.
-fn build(sqlstate: &'static str, reason: &'static str, texts: [Arguments<'_>; 3]) -> ErrorReport {
+/// Builds a report. `texts` are the message, detail and hint. An empty reason, detail or hint is omitted.
+fn build_report(
+    sqlstate: &'static str,
+    reason: &'static str,
+    texts: [Arguments<'_>; 3],
+) -> ErrorReport {
     let [message, detail, hint] = texts.map(|text| text.to_string());
     let mut report = ErrorReport::new(sqlstate, message);
     if !reason.is_empty() {
@@ -106,13 +111,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_three_fixed_messages_are_exact() {
-        let fixed = [
+    fn the_main_errors_of_debit_once_keep_their_exact_text() {
+        let errors = [
             Error::KeyAndAmount,
             Error::mismatch("The requests differ."),
             Error::InsufficientBalance,
         ];
-        let shown = fixed.map(|error| {
+        let actual = errors.map(|error| {
             let report = error.report();
             format!("{} {}", report.sqlstate, report.message)
         });
@@ -121,28 +126,28 @@ mod tests {
             "22023 idempotency key reused with different request",
             "P0001 insufficient balance",
         ];
-        assert_eq!(shown, expected);
+        assert_eq!(actual, expected);
     }
 
     #[test]
     fn the_sqlstate_tells_whether_to_retry() {
         use Error::*;
         let sqlstate = |error: Error| error.report().sqlstate;
-        for never in [KeyAndAmount, Abandoned, Gone, StaleToken] {
-            assert_eq!(sqlstate(never), "22023");
+        for permanent in [KeyAndAmount, Abandoned, Gone, StaleToken] {
+            assert_eq!(sqlstate(permanent), "22023");
         }
-        for later in [InProgress, NotReplicated, LiveAttempt, OpenAttempt] {
-            assert_eq!(sqlstate(later), "55P03");
+        for retryable in [InProgress, NotReplicated, LiveAttempt, OpenAttempt] {
+            assert_eq!(sqlstate(retryable), "55P03");
         }
         assert_eq!(sqlstate(Serialization), "40001");
-        for program_fault in [OwnEffect, SameTransaction, TransactionalTest] {
-            assert_eq!(sqlstate(program_fault), "55000");
+        for application_bug in [OwnEffect, SameTransaction, TransactionalTest] {
+            assert_eq!(sqlstate(application_bug), "55000");
         }
         assert_eq!(sqlstate(Error::unfinished(1)), "55000");
     }
 
     #[test]
-    fn a_value_stays_text() {
+    fn placeholders_in_an_argument_are_not_expanded() {
         let report = Error::too_long("{size} %s", 3, 2).report();
         let expected = "{size} %s is too long: 3 bytes, at most 2 are allowed";
         assert_eq!(report.message, expected);
@@ -171,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn reason_classifies_variants_and_functions() {
+    fn both_fixed_and_formatted_errors_have_a_reason() {
         let invalid = Some(INVALID_ARGUMENT);
         assert_eq!(Error::BlankNote.reason(), invalid);
         assert_eq!(Error::not_finite("message").reason(), invalid);

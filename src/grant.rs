@@ -53,7 +53,7 @@ pub struct Grant {
 }
 
 /// Fails with 42501 unless a grant gives `access` to the scope. A grant whose configuration parameter is unset or empty
-/// matches no scope. The `scope` closure is called only for grants that are limited to one scope.
+/// matches no scope. `setting` reads such a parameter. `scope` is called only for grants that are limited to one scope.
 pub fn permit(
     grants: &[Grant],
     access: Access,
@@ -65,7 +65,7 @@ pub fn permit(
         grant.access.includes(access)
             && match &grant.scopes {
                 Scopes::All => true,
-                Scopes::One(one) => **one == **scope,
+                Scopes::One(granted) => **granted == **scope,
                 Scopes::Setting(name) => {
                     !scope.is_empty() && setting(name).is_some_and(|value| value == *scope)
                 }
@@ -89,72 +89,49 @@ pub fn permits_all(grants: &[Grant], access: Access) -> bool {
 mod tests {
     use super::*;
 
-    fn grants(scopes: Scopes) -> [Grant; 1] {
-        [Grant {
-            access: Access::Use,
-            scopes,
-        }]
+    fn grant(access: Access, scopes: Scopes) -> [Grant; 1] {
+        [Grant { access, scopes }]
+    }
+
+    /// Calls `permit` while no configuration parameter is set.
+    fn check(grants: &[Grant], access: Access, scope: &[u8]) -> Result<()> {
+        permit(grants, access, || scope.to_vec(), |_| None)
     }
 
     #[test]
     fn a_scope_is_granted_bytewise_and_for_one_access() {
-        let unset = |_: &CStr| None;
-        assert_eq!(
-            permit(&[], Access::Use, || b"7".to_vec(), unset),
-            Err(Error::Scope)
-        );
-        let seven = grants(Scopes::One(b"7".as_slice().into()));
-        assert_eq!(permit(&seven, Access::Use, || b"7".to_vec(), unset), Ok(()));
-        assert_eq!(
-            permit(&seven, Access::Use, || b"07".to_vec(), unset),
-            Err(Error::Scope)
-        );
-        assert_eq!(
-            permit(&seven, Access::Operate, || b"7".to_vec(), unset),
-            Err(Error::Scope)
-        );
-        let every = grants(Scopes::All);
-        assert_eq!(
-            permit(&every, Access::Use, || b"anything".to_vec(), unset),
-            Ok(())
-        );
-        assert_eq!(
-            permit(&every, Access::Read, || b"anything".to_vec(), unset),
-            Err(Error::Scope)
-        );
+        assert_eq!(check(&[], Access::Use, b"7"), Err(Error::Scope));
+        let seven = grant(Access::Use, Scopes::One(b"7".as_slice().into()));
+        assert_eq!(check(&seven, Access::Use, b"7"), Ok(()));
+        assert_eq!(check(&seven, Access::Use, b"07"), Err(Error::Scope));
+        assert_eq!(check(&seven, Access::Operate, b"7"), Err(Error::Scope));
+        let all = grant(Access::Use, Scopes::All);
+        assert_eq!(check(&all, Access::Use, b"anything"), Ok(()));
+        assert_eq!(check(&all, Access::Read, b"anything"), Err(Error::Scope));
     }
 
     #[test]
-    fn an_access_is_read_by_its_name() {
-        let named =
-            ["use", "read", "support", "operate", "own"].map(|n| Access::from_name(n.as_bytes()));
-        let [known @ .., unknown] = named;
-        let all = [Access::Use, Access::Read, Access::Support, Access::Operate];
-        assert_eq!((known, unknown), (all.map(Some), None));
+    fn an_access_level_is_parsed_from_its_name() {
+        let parsed =
+            ["use", "read", "support", "operate"].map(|name| Access::from_name(name.as_bytes()));
+        let expected = [Access::Use, Access::Read, Access::Support, Access::Operate];
+        assert_eq!(parsed, expected.map(Some));
+        assert_eq!(Access::from_name(b"own"), None);
     }
 
     #[test]
     fn operate_includes_read() {
-        let operator = [Grant {
-            access: Access::Operate,
-            scopes: Scopes::All,
-        }];
-        let permitted = |access| permit(&operator, access, || b"7".to_vec(), |_| None).is_ok();
+        let operator = grant(Access::Operate, Scopes::All);
+        let permitted = |access| check(&operator, access, b"7").is_ok();
         assert!(permitted(Access::Operate) && permitted(Access::Read) && !permitted(Access::Use));
         assert!(permits_all(&operator, Access::Read) && permits_all(&operator, Access::Support));
-        let reader = [Grant {
-            access: Access::Read,
-            scopes: Scopes::One(b"7".as_slice().into()),
-        }];
+        let reader = grant(Access::Read, Scopes::One(b"7".as_slice().into()));
         assert!(!permits_all(&reader, Access::Read));
     }
 
     #[test]
-    fn support_includes_read_only() {
-        let supporter = [Grant {
-            access: Access::Support,
-            scopes: Scopes::All,
-        }];
+    fn support_includes_read_but_not_use_or_operate() {
+        let supporter = grant(Access::Support, Scopes::All);
         let permitted = |access| permits_all(&supporter, access);
         assert!(permitted(Access::Support) && permitted(Access::Read));
         assert!(!permitted(Access::Use) && !permitted(Access::Operate));
@@ -162,31 +139,16 @@ mod tests {
 
     #[test]
     fn a_setting_names_one_scope_and_fails_closed() {
-        let set_to = |value: &'static [u8]| move |_: &CStr| Some(value.to_vec());
-        let tenant = grants(Scopes::Setting(c"app.tenant_id".into()));
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"7".to_vec(), set_to(b"7")),
-            Ok(())
-        );
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"8".to_vec(), set_to(b"7")),
-            Err(Error::Scope)
-        );
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"*".to_vec(), set_to(b"7")),
-            Err(Error::Scope)
-        );
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"7".to_vec(), set_to(b"*")),
-            Err(Error::Scope)
-        );
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"".to_vec(), set_to(b"")),
-            Err(Error::Scope)
-        );
-        assert_eq!(
-            permit(&tenant, Access::Use, || b"7".to_vec(), |_: &CStr| None),
-            Err(Error::Scope)
-        );
+        let tenant = grant(Access::Use, Scopes::Setting(c"app.tenant_id".into()));
+        let check_with_setting = |scope: &str, value: Option<&str>| {
+            let setting = |_: &CStr| value.map(|value| value.as_bytes().to_vec());
+            permit(&tenant, Access::Use, || scope.as_bytes().to_vec(), setting)
+        };
+        assert_eq!(check_with_setting("7", Some("7")), Ok(()));
+        assert_eq!(check_with_setting("8", Some("7")), Err(Error::Scope));
+        assert_eq!(check_with_setting("*", Some("7")), Err(Error::Scope));
+        assert_eq!(check_with_setting("7", Some("*")), Err(Error::Scope));
+        assert_eq!(check_with_setting("", Some("")), Err(Error::Scope));
+        assert_eq!(check_with_setting("7", None), Err(Error::Scope));
     }
 }

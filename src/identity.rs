@@ -43,7 +43,7 @@ impl<'a> Operation<'a> {
     /// 255 bytes.
     pub fn parse(text: Option<Text<'a>>) -> Result<Self> {
         let text = check_name("operation", text)?;
-        if !is_operation(text.bytes()) {
+        if !is_operation_name(text.bytes()) {
             return Err(Error::MalformedOperation);
         }
         let built_in = [Operation::Debit, Operation::Credit, Operation::Message];
@@ -74,14 +74,17 @@ impl fmt::Display for Operation<'_> {
     }
 }
 
-fn is_operation(text: &[u8]) -> bool {
-    let lower = |c: &u8| c.is_ascii_lowercase() || c.is_ascii_digit();
+/// Whether `text` matches `^[a-z0-9][a-z0-9_.-]*:v[0-9]+$`.
+fn is_operation_name(text: &[u8]) -> bool {
+    let is_letter_or_digit = |c: &u8| c.is_ascii_lowercase() || c.is_ascii_digit();
     let Some(colon) = text.iter().rposition(|&c| c == b':') else {
         return false;
     };
     let (name, version) = (&text[..colon], &text[colon + 1..]);
-    name.first().is_some_and(lower)
-        && name.iter().all(|c| lower(c) || b"_.-".contains(c))
+    name.first().is_some_and(is_letter_or_digit)
+        && name
+            .iter()
+            .all(|c| is_letter_or_digit(c) || b"_.-".contains(c))
         && version.first() == Some(&b'v')
         && version.len() > 1
         && version[1..].iter().all(u8::is_ascii_digit)
@@ -230,36 +233,40 @@ impl<'a> Identity<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct OwnedIdentity {
     bytes: Vec<u8>,
-    /// The positions in `bytes` at which the operation and the request key start.
-    offsets: [usize; 2],
+    operation_offset: usize,
+    key_offset: usize,
 }
 
 impl OwnedIdentity {
     fn build(
-        scope: impl FnOnce(&mut Vec<u8>),
+        write_scope: impl FnOnce(&mut Vec<u8>),
         operation: Operation<'_>,
-        request_key: impl FnOnce(&mut Vec<u8>),
+        write_request_key: impl FnOnce(&mut Vec<u8>),
     ) -> Self {
         // The capacity fits a typical identity: an account ID, an operation and a UUID key.
         let mut bytes = Vec::with_capacity(80);
-        scope(&mut bytes);
+        write_scope(&mut bytes);
         let operation_offset = bytes.len();
         bytes.extend_from_slice(operation.name().bytes());
-        let offsets = [operation_offset, bytes.len()];
-        request_key(&mut bytes);
-        OwnedIdentity { bytes, offsets }
+        let key_offset = bytes.len();
+        write_request_key(&mut bytes);
+        OwnedIdentity {
+            bytes,
+            operation_offset,
+            key_offset,
+        }
     }
 
     pub fn scope(&self) -> &[u8] {
-        &self.bytes[..self.offsets[0]]
+        &self.bytes[..self.operation_offset]
     }
 
     pub fn operation(&self) -> &[u8] {
-        &self.bytes[self.offsets[0]..self.offsets[1]]
+        &self.bytes[self.operation_offset..self.key_offset]
     }
 
     pub fn request_key(&self) -> &[u8] {
-        &self.bytes[self.offsets[1]..]
+        &self.bytes[self.key_offset..]
     }
 }
 
@@ -282,6 +289,7 @@ pub fn parse_credit_key(request_key: Text<'_>) -> Result<[u8; 16]> {
     parse_uuid(request_key.bytes()).ok_or(Error::KeyOfCredit)
 }
 
+/// Parses a UUID in the hyphenated form, in either case. Returns `None` for any other form.
 fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
     let mut uuid = [0; 16];
     let digits = text.iter().filter(|&&c| c != b'-');
@@ -289,6 +297,7 @@ fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         let digit = char::from(c).to_digit(16).filter(|_| index < 32)?;
         uuid[index / 2] = uuid[index / 2] << 4 | digit as u8;
     }
+    // Check the length and the positions of the hyphens by formatting the result again.
     let mut canonical = Vec::with_capacity(36);
     write_uuid(&uuid, &mut canonical);
     canonical.eq_ignore_ascii_case(text).then_some(uuid)

@@ -19,13 +19,13 @@ mod tests {
         Spi::get_one::<String>(sql).unwrap_or_else(|error| panic!("{sql}: {error}"))
     }
 
-    fn setup() {
+    fn create_account() {
         Spi::run("INSERT INTO account VALUES (1, 1000)").unwrap_or_else(|error| panic!("{error}"));
     }
 
     #[pg_test]
     fn a_debit_is_replayed_with_the_first_response() {
-        setup();
+        create_account();
         let debit =
             |key, amount| query_text(&format!("SELECT debit_once(1, '{key}', {amount})::text"));
         let first = Some("{\"balance\": 900}".to_owned());
@@ -52,7 +52,7 @@ mod tests {
 
     #[pg_test]
     fn a_key_cannot_be_reused_with_another_request() {
-        setup();
+        create_account();
         query_text("SELECT debit_once(1, 'a', 100)::text");
         assert_eq!(
             error_of("SELECT debit_once(1, 'a', 101)").as_deref(),
@@ -63,7 +63,7 @@ mod tests {
 
     #[pg_test]
     fn an_insufficient_balance_leaves_the_key_free() {
-        setup();
+        create_account();
         let debit = "SELECT debit_once(1, 'a', 1500)::text";
         assert_eq!(
             error_of(debit).as_deref(),
@@ -75,8 +75,8 @@ mod tests {
     }
 
     #[pg_test]
-    fn a_message_is_applied_once() {
-        setup();
+    fn a_credit_is_applied_once() {
+        create_account();
         let consume = || {
             Spi::get_one::<i64>(
                 "SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 50)",
@@ -88,16 +88,20 @@ mod tests {
 
     /// The C functions of earlier releases, one declaration per line. The library must provide their symbols for
     /// databases that are not yet updated.
-    const RELEASED: &str = include_str!("../tests/upgrade/c_functions.sql");
+    const RELEASED_DECLARATIONS: &str = include_str!("../tests/upgrade/c_functions.sql");
 
     /// Creates a C function of an earlier release in a new schema, alongside the current extension.
-    fn declare(declaration: &str, schema: &str) {
+    fn declare_in_new_schema(declaration: &str, schema: &str) {
         let run = |sql: &str| Spi::run(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
         run(&format!("CREATE SCHEMA {schema}"));
-        let here = query_text("SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'idempotency'");
+        let extension_schema = query_text(
+            "SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'idempotency'",
+        );
+        let extension_schema = extension_schema.unwrap_or_default();
+        // The first `@extschema@` qualifies the function's name. The others qualify the extension's types.
         run(&declaration
             .replacen("@extschema@", schema, 1)
-            .replace("@extschema@", here.as_deref().unwrap_or_default())
+            .replace("@extschema@", &extension_schema)
             .replace("MODULE_PATHNAME", "$libdir/idempotency"));
     }
 
@@ -129,11 +133,13 @@ mod tests {
 
     #[pg_test]
     fn c_symbols_match_the_sql_declarations() {
-        let declarations = RELEASED.lines().filter(|line| !line.starts_with("--"));
+        let declarations = RELEASED_DECLARATIONS
+            .lines()
+            .filter(|line| !line.starts_with("--"));
         for (number, declaration) in declarations.enumerate() {
-            declare(declaration, &format!("released_{number}"));
+            declare_in_new_schema(declaration, &format!("released_{number}"));
         }
-        let mut functions: Vec<String> = SIGNATURES
+        let mut exported: Vec<String> = SIGNATURES
             .iter()
             .copied()
             .flatten()
@@ -146,19 +152,19 @@ mod tests {
                 format!("{}({})", function.symbol, types.join(" "))
             })
             .collect();
-        functions.sort();
+        exported.sort();
         let declared = query_text(
             "SELECT string_agg(DISTINCT (p.prosrc || '(' || p.proargtypes::text || ')') COLLATE \"C\", E'\n') \
                FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang \
               WHERE l.lanname = 'c' AND p.prosrc LIKE 'idempotency%'",
         );
-        assert_eq!(declared.unwrap_or_default(), functions.join("\n"));
-        let other_results = query_text(
+        assert_eq!(declared.unwrap_or_default(), exported.join("\n"));
+        let conflicting_symbols = query_text(
             "SELECT string_agg(s.prosrc, ' ') \
                FROM (SELECT p.prosrc FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang \
                       WHERE l.lanname = 'c' AND p.prosrc LIKE 'idempotency%' \
                       GROUP BY p.prosrc HAVING count(DISTINCT pg_get_function_result(p.oid)) > 1) AS s",
         );
-        assert_eq!(other_results, None, "one symbol, two results");
+        assert_eq!(conflicting_symbols, None, "one result type per symbol");
     }
 }

@@ -100,7 +100,7 @@ fn unless_defined(name: &'static CStr, define: impl FnOnce(&'static CStr)) {
     }
 }
 
-/// How long to wait for the transaction that holds a key; `None` for no limit.
+/// How long to wait for the transaction that holds a key. `None` means no limit, which is the setting -1.
 pub fn wait_timeout() -> Option<Duration> {
     u64::try_from(WAIT_TIMEOUT.get())
         .ok()
@@ -134,7 +134,7 @@ pub fn has_pg_readonly() -> bool {
         let libraries = setting::value(c"shared_preload_libraries").unwrap_or_default();
         String::from_utf8_lossy(&libraries).contains("pg_readonly")
     };
-    IS_LOADED.with(|known| *known.get_or_init(is_loaded))
+    IS_LOADED.with(|cached| *cached.get_or_init(is_loaded))
 }
 
 /// Whether `idempotency.table_access` disables direct table access, so that all tables are accessed through SQL.

@@ -147,13 +147,13 @@ pub enum Value<'a> {
     Interval(&'a [u8; 16]),
 }
 
-/// Writes a UUID in the hyphenated form, to a destination that has room for it.
-pub fn write_uuid(uuid: &[u8; 16], text: &mut impl Write) {
+/// Writes a UUID in the hyphenated form. Write errors are ignored, so `output` must have room for 36 bytes.
+pub fn write_uuid(uuid: &[u8; 16], output: &mut impl Write) {
     for (index, byte) in uuid.iter().enumerate() {
         if [4, 6, 8, 10].contains(&index) {
-            drop(text.write_all(b"-"));
+            drop(output.write_all(b"-"));
         }
-        drop(write!(text, "{byte:02x}"));
+        drop(write!(output, "{byte:02x}"));
     }
 }
 
@@ -161,8 +161,9 @@ pub fn write_uuid(uuid: &[u8; 16], text: &mut impl Write) {
 /// 365.25.
 pub fn interval_microseconds(months: i32, days: i32, microseconds: i64) -> i128 {
     const DAY: i128 = 86_400_000_000;
+    const YEAR: i128 = 365 * DAY + DAY / 4;
     let days = i128::from(months % 12 * 30) + i128::from(days);
-    i128::from(months / 12) * 1461 * DAY / 4 + days * DAY + i128::from(microseconds)
+    i128::from(months / 12) * YEAR + days * DAY + i128::from(microseconds)
 }
 
 /// The columns of a row, in the order of the query.
@@ -228,22 +229,18 @@ pub mod tests {
 
     /// Builds a `jsonb` number for tests that run without a server. `number` is the varlena of a `numeric`.
     pub fn json_of_numeric(number: &[u8]) -> Json<'static> {
-        let scalar = 0x5000_0001_u32.to_ne_bytes();
-        let entry = (0x9000_0000 | number.len() as u32).to_ne_bytes();
-        Json(varlena(&[&scalar[..], &entry, number].concat()))
+        let header = 0x5000_0001_u32.to_ne_bytes(); // JB_FARRAY | JB_FSCALAR, with one element
+        let entry = (0x9000_0000 | number.len() as u32).to_ne_bytes(); // JENTRY_HAS_OFF | JENTRY_ISNUMERIC
+        Json(varlena(&[&header[..], &entry, number].concat()))
     }
 
     #[test]
-    fn a_constant_has_the_header_of_its_length() {
+    fn the_header_of_a_constant_text_stores_its_length() {
         let text = constant_text!("abc");
         assert_eq!(text.bytes(), b"abc");
         assert_eq!(text.varlena().len(), 7);
-        let header = u32::from_ne_bytes([
-            text.varlena()[0],
-            text.varlena()[1],
-            text.varlena()[2],
-            text.varlena()[3],
-        ]);
+        let header = text.varlena().first_chunk::<4>().expect("a header");
+        let header = u32::from_ne_bytes(*header);
         let length = if cfg!(target_endian = "little") {
             header >> 2
         } else {

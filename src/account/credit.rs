@@ -1,6 +1,6 @@
 //! `consume_once`: adds an amount to an account's balance, at most once per subscriber and message ID.
 
-use crate::account::{positive, update_balance};
+use crate::account::{filter_positive, update_balance};
 use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
@@ -57,8 +57,8 @@ fn consume_once<'a>(
         contract: None,
         deadline: arguments::deadline_for(&contract, None)?,
     };
-    let once = once(&store, &credit, &CreditEffect { account_id, amount })?;
-    Ok(call.value(match once {
+    let result = once(&store, &credit, &CreditEffect { account_id, amount })?;
+    Ok(call.value(match result {
         OnceResult::Performed { returned, .. } => Value::Bigint(returned),
         OnceResult::Replayed(_) => Value::Null,
     }))
@@ -84,7 +84,7 @@ pub fn check_credit<'a>(
         subscriber: identity::check_name("subscriber", subscriber)?,
         message_id: identity::require("message_id", message_id)?,
         account_id: identity::require("account_id", account_id)?,
-        amount: positive(amount).ok_or(Error::CreditAmount)?,
+        amount: filter_positive(amount).ok_or(Error::CreditAmount)?,
     })
 }
 
@@ -97,6 +97,7 @@ pub struct CreditEffect {
 impl<'a> Effect<'a> for CreditEffect {
     type Returned = i64;
 
+    /// A credit stores no response, so its result is known in advance.
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         Ok(Some(RecordResult::COMPLETED))
     }

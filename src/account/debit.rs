@@ -1,6 +1,6 @@
 //! `debit_once` and `debit_request`: subtract an amount from an account's balance, at most once per request key.
 
-use crate::account::{positive, update_balance};
+use crate::account::{filter_positive, update_balance};
 use crate::balance::Direction;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
@@ -42,7 +42,7 @@ fn debit_once<'a>(
 ) -> Result<Datum> {
     let (debit, store) = open_debit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
-    let outcome = perform(call, &debit, &store, &contract)?;
+    let outcome = debit_or_replay(call, &debit, &store, &contract)?;
     let response = outcome.output.response;
     Ok(call.value(response.map_or(Value::Null, Value::Json)))
 }
@@ -56,10 +56,11 @@ fn debit_request<'a>(
 ) -> Result<Datum> {
     let (debit, store) = open_debit(call, account_id, request_key, amount)?;
     let contract = permission::contract_of(call, &store, Operation::Debit)?;
-    let outcome = perform(call, &debit, &store, &contract)?;
+    let outcome = debit_or_replay(call, &debit, &store, &contract)?;
     Ok(to_datum(call, &outcome, &contract))
 }
 
+/// Validates the arguments, checks the caller's grants for the account, and opens the store.
 fn open_debit<'a>(
     call: &FunctionCall<'a>,
     account_id: Option<i64>,
@@ -79,13 +80,13 @@ fn open_debit<'a>(
 }
 
 /// Debits the account once per key, or replays the stored outcome. A retry is compared by its amount.
-fn perform<'a>(
+fn debit_or_replay<'a>(
     call: &FunctionCall<'a>,
     debit: &DebitArguments<'a>,
     store: &Store<'a>,
     contract: &Contract,
 ) -> Result<Outcome<'a>> {
-    let keyed = KeyedCall {
+    let keyed_call = KeyedCall {
         identity: Identity::Debit {
             account_id: debit.account_id,
             request_key: debit.request_key,
@@ -97,7 +98,7 @@ fn perform<'a>(
         deadline: arguments::deadline_for(contract, None)?,
     };
     let effect = DebitEffect::new(debit.account_id, debit.amount);
-    Ok(match once(store, &keyed, &effect)? {
+    Ok(match once(store, &keyed_call, &effect)? {
         OnceResult::Replayed(outcome) => outcome,
         OnceResult::Performed {
             returned,
@@ -132,7 +133,7 @@ pub fn check_debit(
         .filter(|key| !key.bytes().is_empty())
         .ok_or(Error::KeyAndAmount)?;
     Ok(DebitArguments {
-        amount: positive(amount).ok_or(Error::KeyAndAmount)?,
+        amount: filter_positive(amount).ok_or(Error::KeyAndAmount)?,
         request_key: identity::check_length("request_key", request_key, DEFAULT_KEY_BYTES)?,
         account_id: identity::require("account_id", account_id)?,
     })
@@ -144,7 +145,7 @@ pub struct DebitEffect<'a> {
     pub amount: i64,
     /// Caches the last balance and the response built for it. The actual balance nearly always equals the predicted
     /// balance, so the response is usually built only once.
-    latest: Cell<Option<(i64, Json<'a>)>>,
+    cached_response: Cell<Option<(i64, Json<'a>)>>,
 }
 
 impl<'a> DebitEffect<'a> {
@@ -152,22 +153,23 @@ impl<'a> DebitEffect<'a> {
         DebitEffect {
             account_id,
             amount,
-            latest: Cell::new(None),
+            cached_response: Cell::new(None),
         }
     }
 
+    /// Returns `{"balance": n}`, from the cache if it was last built for the same balance.
     fn response(&self, store: &Store<'a>, balance: i64) -> Json<'a> {
-        match self.latest.get() {
-            Some((of, response)) if of == balance => response,
+        match self.cached_response.get() {
+            Some((cached_balance, response)) if cached_balance == balance => response,
             _ => {
                 let response = jsonb::object(store.memory(), "balance", balance);
-                self.latest.set(Some((balance, response)));
+                self.cached_response.set(Some((balance, response)));
                 response
             }
         }
     }
 
-    fn result(&self, store: &Store<'a>, balance: i64) -> RecordResult<'a> {
+    fn completed_result(&self, store: &Store<'a>, balance: i64) -> RecordResult<'a> {
         RecordResult {
             state: RecordState::Completed,
             output: EffectOutput {
@@ -184,7 +186,7 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
 
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         let balance = store.predict(self.account_id, self.amount, Direction::Debit)?;
-        Ok(balance.map(|balance| self.result(store, balance)))
+        Ok(balance.map(|balance| self.completed_result(store, balance)))
     }
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Json<'a>)> {
@@ -196,7 +198,7 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
             amount,
             Direction::Debit,
         )?;
-        let result = self.result(store, balance);
+        let result = self.completed_result(store, balance);
         Ok((Some(result), self.response(store, balance)))
     }
 }
@@ -207,7 +209,7 @@ mod tests {
     use crate::value::tests::text;
 
     #[test]
-    fn key_and_amount_are_validated_first() {
+    fn an_invalid_key_or_amount_is_reported_before_a_null_account() {
         let key = Some(text("k"));
         let empty = Some(text(""));
         for (key, amount) in [

@@ -9,12 +9,12 @@ use crate::store::Store;
 pub mod credit;
 pub mod debit;
 
-fn positive(amount: Option<i64>) -> Option<i64> {
+fn filter_positive(amount: Option<i64>) -> Option<i64> {
     amount.filter(|&amount| amount > 0)
 }
 
-/// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden, the balance is
-/// insufficient or overflows, or a trigger, rule or policy suppresses the update.
+/// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden (that error
+/// names `table`), the balance is insufficient or overflows, or a trigger, rule or policy suppresses the update.
 fn update_balance(
     store: &Store<'_>,
     table: RecordTable,

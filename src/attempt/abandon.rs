@@ -4,7 +4,7 @@ use crate::attempt::change::{AttemptStore, Change};
 use crate::attempt::state_machine::AttemptState;
 use crate::error::{Error, Result};
 use crate::once::arguments::CheckedRequest;
-use crate::once::result::performed;
+use crate::once::result::performed_outcome;
 use crate::once::MAX_TRIES;
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::{Deadline, Store};
@@ -15,16 +15,20 @@ use crate::store::{Deadline, Store};
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let attempts = AttemptStore::new(checked, deadline)?;
     for _ in 0..MAX_TRIES {
-        let (found, is_current) = attempts.find_current(checked)?;
+        let (found, timed_out) = attempts.find_current(checked)?;
         let now = checked.store.now();
-        let Some(found) = found.filter(|_| is_current) else {
+        // If the wait timed out, or the record was deleted meanwhile, the caller must retry.
+        let Some(found) = found.filter(|_| !timed_out) else {
             return Err(Store::fail_with_timeout(checked.operation));
         };
         let outcome = Outcome::at(&found.record, now);
         match outcome.state {
             ReportedState::InProgress => return Err(Error::LiveAttempt),
             ReportedState::Expired | ReportedState::Released => {}
-            _ => return attempts.wait_until_durable(&found).map(|()| outcome),
+            _ => {
+                attempts.wait_until_durable(&found)?;
+                return Ok(outcome);
+            }
         }
         let state = AttemptState::from_record(&found);
         let history = attempts.history_if(state.is_released())?;
@@ -44,7 +48,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             .with_result(result)
             .with_event(AttemptEvent::Abandoned, None);
         if attempts.update(&found, &change)?.is_some() {
-            return Ok(performed(result, Some(found.record.created_at)));
+            return Ok(performed_outcome(result, Some(found.record.created_at)));
         }
     }
     Err(Error::Serialization)

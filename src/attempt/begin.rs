@@ -57,6 +57,8 @@ struct BeginOptions<'a> {
     deadline: Deadline,
 }
 
+/// Begins the attempt or reports its state. Only a caller that acquires the attempt gets a request to perform: the
+/// stored request if the record has it whole, and otherwise the caller's.
 fn begin<'a>(
     checked: &CheckedRequest<'a>,
     options: &BeginOptions<'a>,
@@ -87,24 +89,22 @@ fn begin_or_find<'a>(
     attempts.require_not_reserved()?;
     let token = options.token.unwrap_or_else(random::uuid);
     for _ in 0..MAX_TRIES {
-        let (found, is_current) = attempts.find_current(checked)?;
+        let (found, timed_out) = attempts.find_current(checked)?;
         let now = store.now();
         let until = now.saturating_add(options.lease);
         let Some(found) = found else {
-            if !is_current {
+            if timed_out {
                 count::in_progress(checked.operation);
                 return Err(Error::InProgress);
             }
             first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
-            if !attempts.require_unused(options.token, None)? {
+            if !attempts.confirm_token_unused(options.token, None)? {
                 continue;
             }
             match attempts.insert(&call, AttemptState::first(token, until))? {
                 Some(report) => {
-                    return Ok(AttemptReport {
-                        request: Some(options.request),
-                        ..report
-                    })
+                    let request = Some(options.request);
+                    return Ok(AttemptReport { request, ..report });
                 }
                 None => continue,
             }
@@ -113,10 +113,8 @@ fn begin_or_find<'a>(
         match replay(&found.record, &call.incoming, now) {
             ReplayVerdict::InProgress | ReplayVerdict::Unsettled | ReplayVerdict::OwnEffect => {}
             verdict => {
-                if !matches!(
-                    verdict,
-                    ReplayVerdict::Mismatch(_) | ReplayVerdict::Incomparable(_)
-                ) {
+                use ReplayVerdict::{Incomparable, Mismatch};
+                if !matches!(verdict, Mismatch(_) | Incomparable(_)) {
                     attempts.wait_until_durable(&found)?;
                 }
                 count::verdict(call.identity, &found.record, &verdict, now);
@@ -127,24 +125,25 @@ fn begin_or_find<'a>(
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
             BeginDecision::Unknown => {
                 attempts.wait_until_durable(&found)?;
-                Some(unknown(&found))
+                Some(unknown_report(&found))
             }
-            BeginDecision::InProgress => Some(in_progress(&found, now)),
-            _ if !is_current => Some(in_progress(&found, now)),
+            BeginDecision::InProgress => Some(in_progress_report(&found, now)),
+            // Another transaction is still changing the record, so this call cannot acquire the attempt.
+            _ if timed_out => Some(in_progress_report(&found, now)),
             BeginDecision::AlreadyHeld(next) => {
                 // The caller is retrying after a lost response. The commit that began the attempt may not be durable
                 // yet, and a synchronous commit of this transaction makes it so.
                 transaction::force_synchronous_commit();
                 let mut change = Change::new(&found, next);
                 // Reuse the stored provider key, even if the secret has changed since it was derived.
-                let key = attempts.provider_key(found.details.provider_key, false)?;
+                let key = attempts.provider_key_or_derive(found.details.provider_key)?;
                 change.details.provider_key = Some(key);
                 let changed = attempts.update(&found, &change)?;
                 let outcome = Outcome::acquired(found.record.created_at);
                 changed.map(|changed| AttemptReport::for_worker(outcome, &changed))
             }
             BeginDecision::TakenOver(next) => {
-                if attempts.require_unused(options.token, Some(&found))? {
+                if attempts.confirm_token_unused(options.token, Some(&found))? {
                     attempts.take_over(&found, next)?
                 } else {
                     None
@@ -157,7 +156,7 @@ fn begin_or_find<'a>(
                 count::in_progress(checked.operation);
             }
             // Return the first attempt's request, so that the provider receives an identical request every time. If the
-            // stored request is redacted, `begin_attempt` falls back to the caller's request.
+            // stored request is redacted, `begin` falls back to the caller's request.
             let request = report
                 .request
                 .filter(|_| !is_redacted(&found.record.request));
@@ -170,7 +169,7 @@ fn begin_or_find<'a>(
 /// Whether the record stores a redacted request or only a digest. This is read from the record's `comparison` column,
 /// which has a digest in both cases, because the contract may have changed since the record was written.
 fn is_redacted(request: &StoredRequest<'_>) -> bool {
-    matches!(*request, StoredRequest::Body { comparison: Some(rules), .. } if jsonb::has_member(rules, "digest"))
+    matches!(*request, StoredRequest::Body { comparison: Some(json), .. } if jsonb::has_member(json, "digest"))
 }
 
 impl<'a> AttemptStore<'_, 'a> {
@@ -191,9 +190,9 @@ impl<'a> AttemptStore<'_, 'a> {
         // A non-repeatable request can still be taken over if no earlier run called the provider, and a replaced
         // provider key restarts the `repeatable_for` period. Only the history shows either fact, so read it only if one
         // of them could change the decision.
-        let history = self.history_if(
-            !is_repeatable(created_at) && (state.is_released() || contract.repeatable),
-        )?;
+        let needs_history =
+            !is_repeatable(created_at) && (state.is_released() || contract.repeatable);
+        let history = self.history_if(needs_history)?;
         let key_issued_at = history.provider_key_replaced_at().unwrap_or(created_at);
         Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
     }
@@ -202,7 +201,7 @@ impl<'a> AttemptStore<'_, 'a> {
     /// still be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleToken`,
     /// unless the record has changed since `found` was read: a concurrent retry may have just stored the token, so this
     /// returns `false` and the caller must read the record again.
-    fn require_unused(
+    fn confirm_token_unused(
         &self,
         token: Option<FencingToken>,
         found: Option<&AttemptRecord<'a>>,
@@ -224,27 +223,27 @@ impl<'a> AttemptStore<'_, 'a> {
     fn insert(
         &self,
         call: &KeyedCall<'a>,
-        lease: AttemptState,
+        state: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
         // Derive the provider key before inserting the record. The derivation can wait for another transaction that is
         // creating the HMAC secret, and waiting with an uncommitted record could deadlock.
-        let provider_key = self.provider_key(None, false)?;
+        let provider_key = self.derive_provider_key(None)?;
         let details = AttemptDetails {
-            number: lease.number,
-            lease_until: lease.lease_until,
-            token: lease.token,
+            number: state.number,
+            lease_until: state.lease_until,
+            token: state.token,
             provider_key: Some(provider_key),
             ..AttemptDetails::default()
         };
         let request = call.incoming.stored(self.memory, call.contract.as_deref());
-        let new = NewRecord {
+        let new_record = NewRecord {
             identity: self.identity,
             request: &request,
             result: &RecordResult::PENDING,
             updated_account: None,
             deadline: self.deadline,
         };
-        let Some(created_at) = self.store.reserve_attempt(&new, &details)? else {
+        let Some(created_at) = self.store.reserve_attempt(&new_record, &details)? else {
             return Ok(None);
         };
         let record = Record {
@@ -261,10 +260,10 @@ impl<'a> AttemptStore<'_, 'a> {
         let begun = AttemptRecord {
             record,
             details,
-            xmin: 0,
+            xmin: 0, // Not needed, because this call does not update the record.
         };
-        self.record_event(&begun, AttemptEvent::Begun, lease.number, lease.token, None)?;
-        Ok(Some(self.acquired(&begun)))
+        self.record_event(&begun, AttemptEvent::Begun, state.number, state.token, None)?;
+        Ok(Some(self.register_acquired(&begun)))
     }
 
     /// Transfers an attempt that was released, or whose lease has expired, to a new worker. Returns `None` if another
@@ -275,10 +274,10 @@ impl<'a> AttemptStore<'_, 'a> {
         next: AttemptState,
     ) -> Result<Option<AttemptReport<'a>>> {
         let mut change = Change::new(found, next).with_event(AttemptEvent::TakenOver, None);
-        let key = self.provider_key(found.details.provider_key, false)?;
+        let key = self.provider_key_or_derive(found.details.provider_key)?;
         change.details.provider_key = Some(key);
         let changed = self.update(found, &change)?;
-        Ok(changed.map(|changed| self.acquired(&changed)))
+        Ok(changed.map(|changed| self.register_acquired(&changed)))
     }
 
     /// Marks the attempt's outcome as unknown because it cannot be taken over safely. Returns `None` if another
@@ -290,10 +289,11 @@ impl<'a> AttemptStore<'_, 'a> {
     ) -> Result<Option<AttemptReport<'a>>> {
         let change = Change::new(found, next).with_event(AttemptEvent::Expired, None);
         let changed = self.update(found, &change)?;
-        Ok(changed.as_ref().map(unknown))
+        Ok(changed.as_ref().map(unknown_report))
     }
 
-    fn acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptReport<'a> {
+    /// Records that this transaction has acquired the attempt, and returns the worker's report.
+    fn register_acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptReport<'a> {
         if let Some(token) = attempt.details.token {
             this_transaction::add_begun(self.identity.to_owned(), token);
         }
@@ -301,11 +301,12 @@ impl<'a> AttemptStore<'_, 'a> {
     }
 }
 
-fn unknown<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
+fn unknown_report<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
+    // The current time affects only the report of an attempt in progress, so any value will do.
     AttemptReport::for_observer(Outcome::from_record(&found.record), found, 0)
 }
 
-fn in_progress<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
+fn in_progress_report<'a>(found: &AttemptRecord<'a>, now: i64) -> AttemptReport<'a> {
     let outcome = Outcome {
         state: ReportedState::InProgress,
         ..Outcome::acquired(found.record.created_at)

@@ -82,7 +82,7 @@ pub(super) struct AttemptStore<'s, 'a> {
     pub memory: Memory<'a>,
     /// How long to wait for another transaction that is changing the record.
     pub deadline: Deadline,
-    /// The contract's setting `reconcile`.
+    /// The contract's setting `reconcile`: whether an unfinished attempt waits for a verdict instead of expiring.
     pub is_reconciled: bool,
 }
 
@@ -100,7 +100,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     /// Reads the record, passes it to the closure `decide`, and carries out the returned [`Decision`]. Starts over if
     /// another transaction changes the record first. Returns `None` if there is no record. `token` is the caller's
     /// fencing token, if it passed one; a call with an old token does not wait for concurrent writers.
-    pub fn decide(
+    pub fn apply_decision(
         &self,
         token: Option<FencingToken>,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
@@ -139,7 +139,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Err(Error::Serialization)
     }
 
-    /// Reads the record after waiting for any transaction that is changing it. The returned flag is `false` if the
+    /// Reads the record after waiting for any transaction that is changing it. The returned flag is `true` if the
     /// deadline passed first; the record then does not include that transaction's changes.
     pub fn find_current(
         &self,
@@ -147,23 +147,24 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
     ) -> Result<(Option<AttemptRecord<'a>>, bool)> {
         let mut found = self.store.find_attempt(self.identity)?;
         if found.is_some_and(|found| !found.record.is_unfinished()) {
-            return Ok((found, true));
+            return Ok((found, false));
         }
         // A read-only transaction cannot change the record, so fail now instead of after the wait.
         checked.store.prevent_if_read_only();
         if self.store.is_being_changed(self.identity)? {
+            // The subtransaction lets this call continue after a timeout.
             let waited = if self.deadline.is_finite() {
                 waiting::in_subtransaction(|| self.wait())?
             } else {
                 self.wait()?
             };
             if waited == Wait::TimedOut {
-                return Ok((found, false));
+                return Ok((found, true));
             }
             found = self.store.find_attempt(self.identity)?;
         }
         self.store.require_current(self.identity, found.as_ref())?;
-        Ok((found, true))
+        Ok((found, false))
     }
 
     /// Waits for a transaction that is inserting or changing the record.
@@ -204,9 +205,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         found: &AttemptRecord<'a>,
         change: &Change<'a>,
     ) -> Result<Option<AttemptRecord<'a>>> {
-        let Change {
-            result, details, ..
-        } = change;
+        let (result, details) = (&change.result, &change.details);
         let (before, after) = (found.record.state, result.state);
         debug_assert!(before == after || before.may_become(after));
         let is_changed =
@@ -221,23 +220,22 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(Some(found.with(result, details)))
     }
 
-    /// Returns the idempotency key to send to the provider. This is the record's existing key, `stored`, unless there
-    /// is none or `is_replaced` requests a new key.
-    pub fn provider_key(&self, stored: Option<Text<'a>>, is_replaced: bool) -> Result<Text<'a>> {
-        match stored {
-            Some(stored) if !is_replaced => Ok(stored),
-            _ => {
-                let identity = self.identity.to_owned();
-                let parts = [
-                    identity.scope(),
-                    identity.operation(),
-                    identity.request_key(),
-                ];
-                let secret = self.store.secret(self.deadline)?;
-                let key = provider_key::derive(&secret, &parts, stored.map(Text::bytes));
-                Ok(self.memory.text(key.as_bytes()))
-            }
-        }
+    /// Returns the record's provider key, `stored`, or derives one if the record has none.
+    pub fn provider_key_or_derive(&self, stored: Option<Text<'a>>) -> Result<Text<'a>> {
+        stored.map_or_else(|| self.derive_provider_key(None), Ok)
+    }
+
+    /// Derives the idempotency key to send to the provider. If `replaced` is given, the new key differs from it.
+    pub fn derive_provider_key(&self, replaced: Option<Text<'a>>) -> Result<Text<'a>> {
+        let identity = self.identity.to_owned();
+        let parts = [
+            identity.scope(),
+            identity.operation(),
+            identity.request_key(),
+        ];
+        let secret = self.store.secret(self.deadline)?;
+        let key = provider_key::derive(&secret, &parts, replaced.map(Text::bytes));
+        Ok(self.memory.text(key.as_bytes()))
     }
 
     /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
@@ -289,7 +287,7 @@ pub(super) fn replay_finished<'a>(
 }
 
 /// The outcome returned to a caller that has just released an attempt.
-pub(super) fn released<'a>(found: &AttemptRecord<'a>) -> Outcome<'a> {
+pub(super) fn released_outcome<'a>(found: &AttemptRecord<'a>) -> Outcome<'a> {
     Outcome {
         state: ReportedState::Released,
         ..Outcome::acquired(found.record.created_at)

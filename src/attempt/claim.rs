@@ -25,7 +25,8 @@ sql_functions! {
     idempotency_check_recovery_0_6(Text, Interval, Int) = idempotency_check_recovery;
 }
 
-/// Fails with 42501 if the caller may operate no scope, because an empty list would suggest that nothing is wrong.
+/// Validates the arguments of `find_recoverable_attempts`. Fails with 42501 if the caller has `operate` access to no
+/// scope, because an empty list would suggest that nothing is wrong.
 fn idempotency_check_recovery<'a>(
     call: &FunctionCall<'a>,
     operation: Option<Text<'a>>,
@@ -65,7 +66,7 @@ fn claim_stale_attempts<'a>(
         scopes: scopes.as_deref(),
         max_rows: i64::from(max_rows),
     };
-    let claimed = take_over(&store, &query, memory, lease)?;
+    let claimed = take_over_stale(&store, &query, memory, lease)?;
     let rows = allocator::collect(
         claimed
             .iter()
@@ -82,6 +83,7 @@ fn check_max_rows(max_rows: Option<i32>) -> Result<i32> {
     Ok(max_rows)
 }
 
+/// Rejects an operation that is malformed or built in. NULL is allowed, and selects all operations.
 fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
     if operation.is_none() {
         return Ok(());
@@ -123,7 +125,7 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
 /// Takes over each attempt without a valid lease if its request can safely be sent again, and otherwise marks it as
 /// unknown. Returns a report and the contract for every attempt that it changed. `lease` is in microseconds; `None`
 /// uses each contract's lease.
-fn take_over<'a>(
+fn take_over_stale<'a>(
     store: &Store<'a>,
     query: &StaleAttemptQuery<'_, 'a>,
     memory: Memory<'a>,

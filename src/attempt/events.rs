@@ -8,10 +8,9 @@ use crate::store::Author;
 use crate::value::Text;
 
 impl<'a> AttemptStore<'_, 'a> {
-    /// Records an event that has happened to the attempt `before`. Forces a synchronous commit, because the client acts
-    /// on the event outside the database, for example by calling the provider, so a crash must not undo it.
-    ///
-    /// Without reconciliation, a first run that goes straight from its beginning to its response writes no history.
+    /// Appends an event to the history. `before` is the attempt's record before the event. Forces a synchronous commit,
+    /// because the client acts on the event outside the database, for example by calling the provider, so a crash must
+    /// not undo it.
     pub(super) fn record_event(
         &self,
         before: &AttemptRecord<'a>,
@@ -22,18 +21,19 @@ impl<'a> AttemptStore<'_, 'a> {
     ) -> Result<()> {
         use AttemptEvent::{Begun, Completed, Refused};
         transaction::force_synchronous_commit();
+        let is_first_run = number == 1 && before.record.state == RecordState::Pending;
         if !matches!(event, Begun | Completed | Refused) {
-            self.add_missing_beginning(before)?;
-        } else if !self.is_reconciled && number == 1 && before.record.state == RecordState::Pending
-        {
+            self.add_begun_if_missing(before)?;
+        } else if is_first_run && !self.is_reconciled {
+            // Without reconciliation, a first run that simply begins and finishes writes no history.
             return Ok(());
         }
         self.add_history(event, number, token, note)
     }
 
-    /// Old tokens are checked against the entry `Begun`, which a first run may have omitted. The contract may have
-    /// changed since, so only the history can tell.
-    fn add_missing_beginning(&self, attempt: &AttemptRecord<'a>) -> Result<()> {
+    /// Adds the `Begun` entry if the first run omitted it, because old tokens are checked against that entry. This
+    /// reads the history instead of the contract's `reconcile` setting, which may have changed since the run began.
+    fn add_begun_if_missing(&self, attempt: &AttemptRecord<'a>) -> Result<()> {
         let (number, token) = (attempt.details.number, attempt.details.token);
         if number != 1 || token.is_none() || self.store.has_history(self.identity)? {
             return Ok(());
@@ -46,10 +46,11 @@ impl<'a> AttemptStore<'_, 'a> {
             note: None,
             happened_at: attempt.record.created_at,
         };
-        (self.store).add_history(self.identity, &entry, Author::Unknown)
+        self.store
+            .add_history(self.identity, &entry, Author::Unknown)
     }
 
-    /// Appends an entry in the caller's name.
+    /// Appends a history entry with the current time, and the caller as its author.
     pub(super) fn add_history(
         &self,
         event: AttemptEvent,
@@ -65,6 +66,7 @@ impl<'a> AttemptStore<'_, 'a> {
             note,
             happened_at: transaction::clock(),
         };
-        (self.store).add_history(self.identity, &entry, Author::Caller)
+        self.store
+            .add_history(self.identity, &entry, Author::Caller)
     }
 }

@@ -23,17 +23,17 @@ fn find_attempt<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<Datum> {
-    let (checked, access) = check(call, scope, operation, request_key)?;
+    let (checked, access) = open_with_any_access(call, scope, operation, request_key)?;
     let identity = checked.identity()?;
-    let sees_request = permission::has_access(call, Access::Support, scope)?;
-    let report = find(&checked, access, sees_request)?;
+    let may_see_request = permission::has_access(call, Access::Support, scope)?;
+    let report = find_and_redact(&checked, access, may_see_request)?;
     let row = report.map(|report| columns(call, identity, &report, &checked.contract));
     Ok(call.rows(row.as_deref()))
 }
 
 /// Validates the arguments, and also returns the first of the access levels `use`, `operate`, `support` and `read` that
 /// the caller has for the scope.
-fn check<'a>(
+fn open_with_any_access<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
@@ -42,7 +42,7 @@ fn check<'a>(
     for access in [Access::Use, Access::Operate, Access::Support] {
         match checks::open_attempt(call, access, scope, operation, request_key) {
             Err(Error::Scope) => {}
-            checked => return checked.map(|checked| (checked, access)),
+            result => return Ok((result?, access)),
         }
     }
     let checked = checks::open_attempt(call, Access::Read, scope, operation, request_key)?;
@@ -50,21 +50,22 @@ fn check<'a>(
 }
 
 /// Reads an attempt, and removes what the caller's access level must not see.
-fn find<'a>(
+fn find_and_redact<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
-    sees_request: bool,
+    may_see_request: bool,
 ) -> Result<Option<AttemptReport<'a>>> {
     let attempts = AttemptStore::new(checked, Deadline::NEVER)?;
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
-        return checked.check_key_length().map(|()| None);
+        checked.check_key_length()?;
+        return Ok(None);
     };
     let now = checked.store.now();
-    let outcome = result::found(attempts.identity, &found.record, now);
+    let outcome = result::lookup_outcome(attempts.identity, &found.record, now);
     let mut report = AttemptReport::for_observer(outcome, &found, now);
     report.details = found.details;
     if let StoredRequest::Body { request, .. } = found.record.request {
-        report.request = request.filter(|_| sees_request);
+        report.request = request.filter(|_| may_see_request);
     }
     if matches!(access, Access::Support | Access::Read) {
         report.details.token = None;

@@ -7,30 +7,34 @@ use crate::record::{AttemptEvent, FencingToken, HistoryEntry};
 pub(super) struct History<'a>(pub Vec<HistoryEntry<'a>>);
 
 impl<'a> History<'a> {
-    fn events(&self, event: AttemptEvent) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
+    fn entries_for(
+        &self,
+        event: AttemptEvent,
+    ) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
         self.0.iter().filter(move |entry| entry.event == event)
     }
 
-    fn workers(&self) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
-        let acquires = [AttemptEvent::Begun, AttemptEvent::TakenOver];
+    /// The entries that record a worker acquiring the attempt, one per run.
+    fn acquisitions(&self) -> impl DoubleEndedIterator<Item = &HistoryEntry<'a>> {
+        let events = [AttemptEvent::Begun, AttemptEvent::TakenOver];
         self.0
             .iter()
-            .filter(move |entry| acquires.contains(&entry.event))
+            .filter(move |entry| events.contains(&entry.event))
     }
 
     /// Returns the number of the latest attempt for which `reconcile_attempt` recorded the verdict `retry`. Attempts
     /// after `number` are ignored.
-    pub fn last_reconciled(&self, number: i32) -> Option<i32> {
+    pub fn last_retry_verdict(&self, number: i32) -> Option<i32> {
         let numbers = self
-            .events(AttemptEvent::ReconciledRetry)
+            .entries_for(AttemptEvent::ReconciledRetry)
             .map(|entry| entry.number);
         numbers.filter(|&reconciled| reconciled <= number).max()
     }
 
-    /// Whether `id` is that of an entry of attempt `number`. If that attempt has the verdict `retry`, only the
-    /// verdict's entry counts, because an operator who names another one may not have seen it.
+    /// Whether the entry with this `id` belongs to attempt `number`. If that attempt has the verdict `retry`, only the
+    /// verdict's entry counts, because an operator who passes the ID of another entry may not have seen the verdict.
     pub fn is_current_entry(&self, id: [u8; 16], number: i32) -> bool {
-        let has_verdict = self.last_reconciled(number) == Some(number);
+        let has_verdict = self.last_retry_verdict(number) == Some(number);
         self.0.iter().any(|entry| {
             (entry.id, entry.number) == (Some(id), number)
                 && (!has_verdict || entry.event == AttemptEvent::ReconciledRetry)
@@ -45,24 +49,27 @@ impl<'a> History<'a> {
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
         // If the record was restored from a backup but the history was not, the history can list more runs than the
         // record's attempt number implies.
-        let workers = self.workers().filter(is_later).count().max(expected);
-        self.events(AttemptEvent::Released).filter(is_later).count() >= workers
+        let workers = self.acquisitions().filter(is_later).count().max(expected);
+        let releases = self.entries_for(AttemptEvent::Released).filter(is_later);
+        releases.count() >= workers
     }
 
     /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
     /// `number` is the current attempt number. The view `idempotency_unfinished_attempt` applies the same rule in SQL.
-    pub fn is_unsettled(&self, number: i32) -> bool {
-        !self.all_released(self.last_reconciled(number).unwrap_or(0), number)
+    pub fn may_have_acted(&self, number: i32) -> bool {
+        !self.all_released(self.last_retry_verdict(number).unwrap_or(0), number)
     }
 
-    /// Whether a run before attempt `number`, which `token` holds, may have acted.
-    pub fn has_unsettled_run_before(mut self, number: i32, token: FencingToken) -> bool {
+    /// Whether a run before attempt `number` may have called the provider. `token` is the token of attempt `number`,
+    /// whose own entries are ignored.
+    pub fn earlier_run_may_have_acted(mut self, number: i32, token: FencingToken) -> bool {
         self.0.retain(|entry| entry.token != Some(token));
-        self.is_unsettled(number.saturating_sub(1))
+        self.may_have_acted(number.saturating_sub(1))
     }
 
+    /// The fencing token of the latest worker to acquire the attempt.
     pub fn last_worker(&self) -> Option<FencingToken> {
-        self.workers().next_back()?.token
+        self.acquisitions().next_back()?.token
     }
 
     pub fn last_event_at(&self) -> Option<i64> {
@@ -70,11 +77,8 @@ impl<'a> History<'a> {
     }
 
     pub fn provider_key_replaced_at(&self) -> Option<i64> {
-        Some(
-            self.events(AttemptEvent::ProviderKeyReplaced)
-                .next_back()?
-                .happened_at,
-        )
+        let mut replacements = self.entries_for(AttemptEvent::ProviderKeyReplaced);
+        Some(replacements.next_back()?.happened_at)
     }
 }
 
@@ -106,13 +110,13 @@ mod tests {
 
     #[test]
     fn the_current_worker_does_not_count_as_an_earlier_run() {
-        assert!(!history(&[Begun]).has_unsettled_run_before(1, [1; 16]));
-        assert!(!history(&[Begun, Released, TakenOver]).has_unsettled_run_before(2, [3; 16]));
-        assert!(history(&[Begun, TakenOver]).has_unsettled_run_before(2, [2; 16]));
+        assert!(!history(&[Begun]).earlier_run_may_have_acted(1, [1; 16]));
+        assert!(!history(&[Begun, Released, TakenOver]).earlier_run_may_have_acted(2, [3; 16]));
+        assert!(history(&[Begun, TakenOver]).earlier_run_may_have_acted(2, [2; 16]));
     }
 
     #[test]
-    fn a_verdict_outdates_the_other_entries_of_its_attempt() {
+    fn after_a_retry_verdict_only_its_entry_is_current() {
         let with_ids = |events| {
             let mut history = history(events);
             for entry in &mut history.0 {

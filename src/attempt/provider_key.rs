@@ -6,12 +6,12 @@
 use sha2::{Digest, Sha256};
 
 /// The block size of SHA-256, in bytes.
-const BLOCK: usize = 64;
+const BLOCK_BYTES: usize = 64;
 
 /// Returns the provider key for `identity` (scope, operation and request key). To derive a replacement that differs
 /// from an existing key, pass that key as `replaced`.
 pub(super) fn derive(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u8]>) -> String {
-    let mut message = Vec::with_capacity(2 * BLOCK);
+    let mut message = Vec::with_capacity(2 * BLOCK_BYTES);
     for part in identity.iter().copied().chain(replaced) {
         // Prefix each value with its length, so that ("ab", "c") and ("a", "bc") produce different HMAC inputs.
         message.extend((part.len() as u64).to_be_bytes());
@@ -34,17 +34,18 @@ pub(super) fn derive(secret: &[u8; 16], identity: &[&[u8]], replaced: Option<&[u
     .join("-")
 }
 
-/// HMAC-SHA256 (RFC 2104).
+/// HMAC-SHA256. RFC 2104 defines the inner and outer pad bytes, 0x36 and 0x5C.
 fn hmac(key: &[u8; 16], message: &[u8]) -> [u8; 32] {
-    let padded = |pad: u8| {
-        let mut block = [pad; BLOCK];
-        for (byte, key) in block.iter_mut().zip(key) {
-            *byte ^= key;
+    let hasher_with_padded_key = |pad: u8| {
+        let mut block = [pad; BLOCK_BYTES];
+        for (byte, key_byte) in block.iter_mut().zip(key) {
+            *byte ^= key_byte;
         }
         Sha256::new().chain_update(block)
     };
-    let inner = padded(0x36).chain_update(message).finalize();
-    padded(0x5C).chain_update(inner).finalize().into()
+    let (inner, outer) = (hasher_with_padded_key(0x36), hasher_with_padded_key(0x5C));
+    let inner_digest = inner.chain_update(message).finalize();
+    outer.chain_update(inner_digest).finalize().into()
 }
 
 #[cfg(test)]
@@ -68,12 +69,12 @@ mod tests {
         let secret = 0xe872_8812_6054_47f2_92ad_6648_4712_b7ac_u128.to_be_bytes();
         let first = derive(&secret, &[b"shop", b"charge:v1", b"a-pending"], None);
         assert_eq!(first, "e5bb23cf-5199-8642-be2a-360c092c2fab");
-        let next = derive(
+        let replacement = derive(
             &secret,
             &[b"shop", b"charge:v1", b"a-pending"],
             Some(first.as_bytes()),
         );
-        assert_eq!(next, "9865eb02-0328-852e-b900-3dfed84fff21");
+        assert_eq!(replacement, "9865eb02-0328-852e-b900-3dfed84fff21");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `reconcile_attempt`: an operator records a verdict on an attempt whose outcome is unknown.
 
-use crate::attempt::change::{released, replay_finished, AttemptStore, Change, Decision};
+use crate::attempt::change::{released_outcome, replay_finished, AttemptStore, Change, Decision};
 use crate::attempt::checks;
 use crate::attempt::report::{to_datum, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::result::{self, performed};
+use crate::once::result::{self, performed_outcome};
 use crate::pg::call::FunctionCall;
 use crate::record::{AttemptEvent, EffectOutput, FencingToken, RecordResult, RecordState};
 use crate::store::Deadline;
@@ -43,7 +43,8 @@ fn reconcile_attempt<'a>(
         b"abandoned" => (ReconcileVerdict::Abandoned, None),
         _ => return Err(Error::InvalidVerdict),
     };
-    if default_status.is_none() && (response.is_some() || http_status.is_some()) {
+    let stores_response = default_status.is_some();
+    if !stores_response && (response.is_some() || http_status.is_some()) {
         let name = String::from_utf8_lossy(name);
         return Err(Error::verdict_with_response(name));
     }
@@ -54,7 +55,8 @@ fn reconcile_attempt<'a>(
         verdict,
         note: identity::require("note", checks::check_note(note)?)?,
         response,
-        http_status: (http_status.or(default_status))
+        http_status: http_status
+            .or(default_status)
             .map(|status| arguments::check_http_status(Some(status)))
             .transpose()?,
         expected: expected_token.copied(),
@@ -100,9 +102,10 @@ fn reconcile<'a>(
         completed_at: Some(now()),
     };
     let replaces_key = reconciliation.verdict == ReconcileVerdict::RetryWithNewKey;
-    let report = attempts.decide(None, |found| {
+    let report = attempts.apply_decision(None, |found| {
         let token = found.details.token;
-        let needs_history = token.is_none() || reconciliation.expected.or(token) != token;
+        let expects_other_id = reconciliation.expected.is_some_and(|id| Some(id) != token);
+        let needs_history = token.is_none() || expects_other_id;
         let transition = AttemptState::from_record(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
@@ -115,9 +118,12 @@ fn reconcile<'a>(
         };
         let mut change = Change::new(found, next).with_event(event, Some(reconciliation.note));
         if next.is_released() {
-            let key = attempts.provider_key(found.details.provider_key, replaces_key)?;
-            change.details.provider_key = Some(key);
-            return Ok(Decision::Change(change, released(found)));
+            change.details.provider_key = Some(if replaces_key {
+                attempts.derive_provider_key(found.details.provider_key)?
+            } else {
+                attempts.provider_key_or_derive(found.details.provider_key)?
+            });
+            return Ok(Decision::Change(change, released_outcome(found)));
         }
         if let Some(token) = token {
             attempts.require_durable(token)?;
@@ -128,20 +134,14 @@ fn reconcile<'a>(
         if let Some(status) = reconciliation.http_status {
             arguments::require_final_status(&checked.contract, status, Error::transient_verdict)?;
         }
-        let outcome = performed(result, Some(found.record.created_at));
-        Ok(Decision::Change(
-            change.with_result(result::stored(checked, result)),
-            outcome,
-        ))
+        let outcome = performed_outcome(result, Some(found.record.created_at));
+        let change = change.with_result(result::to_stored(checked, result));
+        Ok(Decision::Change(change, outcome))
     })?;
     let report = report.ok_or(Error::NoAttempt)?;
     if replaces_key {
-        attempts.add_history(
-            AttemptEvent::ProviderKeyReplaced,
-            report.details.number,
-            None,
-            None,
-        )?;
+        let number = report.details.number;
+        attempts.add_history(AttemptEvent::ProviderKeyReplaced, number, None, None)?;
     }
     Ok(report)
 }

@@ -11,7 +11,7 @@ use crate::record::{
     AttemptDetails, AttemptRecord, EffectOutput, Lease, Outcome, RecordState, ReportedState,
     StoredRequest, RELEASED_LEASE,
 };
-use crate::value::{Json, Value};
+use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;
 
 /// Returns a row of type `idempotency_attempt`.
@@ -33,10 +33,10 @@ pub(super) fn columns<'a>(
 ) -> Vec<Value<'a>> {
     let memory = call.memory();
     let details = &report.details;
-    let text = |text| Option::map_or(text, Value::Null, Value::Text);
-    let json = |json| Option::map_or(json, Value::Null, Value::Json);
+    let text = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
+    let json = |json: Option<Json<'a>>| json.map_or(Value::Null, Value::Json);
     let interval = |time| Value::Interval(memory.interval(time));
-    let mut columns = Vec::with_capacity(22);
+    let mut columns = Vec::with_capacity(22); // 3 key columns, 11 outcome columns and the 8 below
     columns.extend_from_slice(identity.key().values());
     columns.extend(outcome_row::columns(&report.outcome, contract));
     columns.extend([
@@ -100,7 +100,7 @@ impl<'a> AttemptReport<'a> {
             details,
             retry_after: (outcome.state == ReportedState::InProgress).then(|| {
                 match Lease::at(details.lease_until, now) {
-                    Lease::Valid(left) => left,
+                    Lease::Valid(remaining) => remaining,
                     _ => 0,
                 }
             }),

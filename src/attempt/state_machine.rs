@@ -79,21 +79,22 @@ impl AttemptState {
         }
     }
 
-    fn next(self, token: FencingToken, until: i64) -> Self {
+    /// The state of the next attempt, held by `token` with a lease that ends at `until`.
+    fn taken_over_by(self, token: FencingToken, until: i64) -> Self {
         AttemptState {
             number: self.number.saturating_add(1),
             ..AttemptState::first(token, until)
         }
     }
 
-    fn until(self, until: i64) -> Self {
+    fn with_lease_until(self, until: i64) -> Self {
         AttemptState {
             lease_until: Some(until),
             ..self
         }
     }
 
-    fn ended(self, state: RecordState) -> Self {
+    fn finished_as(self, state: RecordState) -> Self {
         AttemptState {
             state,
             lease_until: None,
@@ -101,7 +102,7 @@ impl AttemptState {
         }
     }
 
-    fn unknown(self, now: i64) -> Self {
+    fn marked_unknown(self, now: i64) -> Self {
         AttemptState {
             state: RecordState::Unknown,
             // End the lease now, unless it has already expired.
@@ -128,7 +129,7 @@ impl AttemptState {
         self.token == Some(token)
     }
 
-    fn require(self, token: FencingToken) -> Result<()> {
+    fn require_token(self, token: FencingToken) -> Result<()> {
         if self.is_held_by(token) {
             Ok(())
         } else {
@@ -150,38 +151,39 @@ impl AttemptState {
             return BeginDecision::Unknown;
         }
         if self.is_held_by(token) {
-            return BeginDecision::AlreadyHeld(self.until(until));
+            return BeginDecision::AlreadyHeld(self.with_lease_until(until));
         }
         match Lease::at(self.lease_until, now) {
             Lease::Valid(_) => BeginDecision::InProgress,
-            Lease::Released if !is_repeatable && history.is_unsettled(self.number) => {
+            Lease::Released if !is_repeatable && history.may_have_acted(self.number) => {
                 // The attempt was released, but the provider may have been called. Set `lease_until` to the time of the
                 // release, because the monitoring views report it as the time since which the attempt has needed
                 // attention.
                 let released_at = history.last_event_at().unwrap_or(now);
-                BeginDecision::Expired(self.until(released_at).unknown(now))
+                BeginDecision::Expired(self.with_lease_until(released_at).marked_unknown(now))
             }
-            Lease::Released => BeginDecision::TakenOver(self.next(token, until)),
+            Lease::Released => BeginDecision::TakenOver(self.taken_over_by(token, until)),
             // An attempt whose lease has expired always has a token, unless the record was modified outside the
             // extension.
             Lease::Expired if is_repeatable && self.token.is_some() => {
-                BeginDecision::TakenOver(self.next(token, until))
+                BeginDecision::TakenOver(self.taken_over_by(token, until))
             }
-            Lease::Expired | Lease::Missing => BeginDecision::Expired(self.unknown(now)),
+            Lease::Expired | Lease::Missing => BeginDecision::Expired(self.marked_unknown(now)),
         }
     }
 
     /// Extends the lease to `until`. Returns `None` if the token is old or the attempt is no longer pending.
     pub fn renew(self, token: FencingToken, until: i64) -> Option<Self> {
-        (self.state == RecordState::Pending && self.is_held_by(token)).then(|| self.until(until))
+        let may_renew = self.state == RecordState::Pending && self.is_held_by(token);
+        may_renew.then(|| self.with_lease_until(until))
     }
 
     /// Returns the state after a checkpoint, which extends the lease of a pending attempt. Fails if the token is old or
     /// the attempt has finished.
     pub fn checkpoint(self, token: FencingToken, until: i64) -> Result<Self> {
-        self.require(token)?;
+        self.require_token(token)?;
         match self.state {
-            RecordState::Pending => Ok(self.until(until)),
+            RecordState::Pending => Ok(self.with_lease_until(until)),
             // The attempt is marked as unknown, but its worker may only be slow. Accept the checkpoint, because it
             // helps the operator who reconciles the attempt.
             RecordState::Unknown => Ok(self),
@@ -191,14 +193,14 @@ impl AttemptState {
 
     /// Finishes the attempt in `state`, which is completed or refused. Fails if the token is old.
     pub fn finish(self, token: FencingToken, state: RecordState) -> Result<Transition> {
-        self.require(token)?;
+        self.require_token(token)?;
         let event = match state {
             RecordState::Refused => AttemptEvent::Refused,
             _ => AttemptEvent::Completed,
         };
         Ok(match self.state {
             RecordState::Pending | RecordState::Unknown => {
-                Transition::Becomes(self.ended(state), event)
+                Transition::Becomes(self.finished_as(state), event)
             }
             _ => Transition::AlreadyFinished,
         })
@@ -206,16 +208,16 @@ impl AttemptState {
 
     /// Ends the lease and marks the outcome as unknown. Fails if the token is old or the attempt has finished.
     pub fn mark_unknown(self, token: FencingToken, now: i64) -> Result<Self> {
-        self.require(token)?;
+        self.require_token(token)?;
         match self.state {
-            RecordState::Pending | RecordState::Unknown => Ok(self.unknown(now)),
+            RecordState::Pending | RecordState::Unknown => Ok(self.marked_unknown(now)),
             _ => Err(Error::Ended),
         }
     }
 
     /// Releases a pending attempt. Fails if the token is old, the outcome is unknown or the attempt has finished.
     pub fn release(self, token: FencingToken) -> Result<Self> {
-        self.require(token)?;
+        self.require_token(token)?;
         match self.state {
             RecordState::Pending => Ok(self.released()),
             RecordState::Unknown => Err(Error::UnknownOutcome),
@@ -234,13 +236,12 @@ impl AttemptState {
         history: &History<'_>,
         now: i64,
     ) -> Result<Transition> {
-        let is_unsettled = history.is_unsettled(self.number);
-        let token = self
-            .token
-            .or(history.last_worker().filter(|_| is_unsettled));
-        if expected
-            .is_some_and(|id| Some(id) != token && !history.is_current_entry(id, self.number))
-        {
+        let may_have_acted = history.may_have_acted(self.number);
+        // A released attempt has no token. If the provider may have been called, its last worker's token identifies it.
+        let last_token = history.last_worker().filter(|_| may_have_acted);
+        let token = self.token.or(last_token);
+        let is_current = |id| Some(id) == token || history.is_current_entry(id, self.number);
+        if expected.is_some_and(|id| !is_current(id)) {
             return Err(Error::StaleToken);
         }
         match (self.state, Lease::at(self.lease_until, now)) {
@@ -248,16 +249,17 @@ impl AttemptState {
             }
             (RecordState::Pending, Lease::Valid(_)) => return Err(Error::LeaseRunning),
             (RecordState::Pending, Lease::Released) => {
-                // If two operators reconcile the same attempt, the second must have seen the first one's verdict.
-                let ends = !matches!(
+                // The verdict `retry` can be replaced only by a final verdict with `expected`, which proves that the
+                // second operator has seen the first one's verdict.
+                let is_final = !matches!(
                     verdict,
                     ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey
                 );
-                let has_verdict = history.last_reconciled(self.number) == Some(self.number);
-                if has_verdict && !(ends && expected.is_some()) {
+                let has_verdict = history.last_retry_verdict(self.number) == Some(self.number);
+                if has_verdict && !(is_final && expected.is_some()) {
                     return Err(Error::HasVerdict);
                 }
-                if verdict == ReconcileVerdict::Retry && !is_unsettled {
+                if verdict == ReconcileVerdict::Retry && !may_have_acted {
                     return Err(Error::WasReleased);
                 }
             }
@@ -265,21 +267,24 @@ impl AttemptState {
         }
         Ok(match verdict {
             ReconcileVerdict::Completed => Transition::Becomes(
-                self.ended(RecordState::Completed),
+                self.finished_as(RecordState::Completed),
                 AttemptEvent::ReconciledCompleted,
             ),
             ReconcileVerdict::Refused => Transition::Becomes(
-                self.ended(RecordState::Refused),
+                self.finished_as(RecordState::Refused),
                 AttemptEvent::ReconciledRefused,
             ),
             ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey => {
                 Transition::Becomes(self.released(), AttemptEvent::ReconciledRetry)
             }
             ReconcileVerdict::Abandoned => {
-                if !self.is_released() || is_unsettled || has_checkpoint {
+                if !self.is_released() || may_have_acted || has_checkpoint {
                     return Err(Error::MayHaveActed);
                 }
-                Transition::Becomes(self.ended(RecordState::Abandoned), AttemptEvent::Abandoned)
+                Transition::Becomes(
+                    self.finished_as(RecordState::Abandoned),
+                    AttemptEvent::Abandoned,
+                )
             }
         })
     }
@@ -288,7 +293,7 @@ impl AttemptState {
     /// a checkpoint, or if any of its workers did not call `release_attempt`.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
-            .then(|| self.ended(RecordState::Abandoned))
+            .then(|| self.finished_as(RecordState::Abandoned))
     }
 }
 

@@ -21,7 +21,7 @@ struct TransactionAttempts {
     begun: HashSet<(OwnedIdentity, FencingToken)>,
     /// The subtransactions that finished an attempt listed in `begun`, as `idempotency.transactional_tests` allows. The
     /// transaction cannot commit unless this list is empty. Innermost last, without duplicates.
-    prevent_commit: Vec<SubTransactionId>,
+    commit_prevented_by: Vec<SubTransactionId>,
     /// For each open subtransaction, the attempt that it last acted on: its [`OwnedIdentity`] and attempt number. The
     /// innermost subtransaction is last, and `current_request` returns its attempt.
     current: Vec<(SubTransactionId, OwnedIdentity, i32)>,
@@ -34,8 +34,8 @@ thread_local! {
 
 impl TransactionAttempts {
     fn prevent_commit(&mut self, subtransaction: SubTransactionId) {
-        if self.prevent_commit.last() != Some(&subtransaction) {
-            allocator::push(&mut self.prevent_commit, subtransaction);
+        if self.commit_prevented_by.last() != Some(&subtransaction) {
+            allocator::push(&mut self.commit_prevented_by, subtransaction);
         }
     }
 
@@ -51,17 +51,17 @@ impl TransactionAttempts {
         allocator::push(&mut self.current, (subtransaction, identity, number));
     }
 
-    /// Moves the entries of the subtransaction `ended` to its parent `into`, or discards them if `into` is `None` (a
+    /// Moves the entries of the subtransaction `ended` to its `parent`, or discards them if `parent` is `None` (a
     /// rollback). Only the innermost subtransaction can end, so its entries are at the end of each list.
-    fn subtransaction_ended(&mut self, ended: SubTransactionId, into: Option<SubTransactionId>) {
-        let prevents = self
-            .prevent_commit
+    fn subtransaction_ended(&mut self, ended: SubTransactionId, parent: Option<SubTransactionId>) {
+        let prevented = self
+            .commit_prevented_by
             .pop_if(|created_in| *created_in == ended);
         let current = self.current.pop_if(|(created_in, ..)| *created_in == ended);
-        let Some(parent) = into else {
+        let Some(parent) = parent else {
             return;
         };
-        if prevents.is_some() {
+        if prevented.is_some() {
             self.prevent_commit(parent);
         }
         if let Some((_, identity, number)) = current {
@@ -78,6 +78,7 @@ pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
     });
 }
 
+/// Whether this transaction has begun or taken over the attempt with this token.
 pub(super) fn has_begun(identity: OwnedIdentity, token: FencingToken) -> bool {
     ATTEMPTS.with_borrow(|attempts| attempts.begun.contains(&(identity, token)))
 }
@@ -102,15 +103,15 @@ pub fn current() -> Option<(OwnedIdentity, i32)> {
 
 /// Called before commit. Fails if an attempt was finished in the transaction that began it.
 pub fn check() -> Result<()> {
-    ATTEMPTS.with_borrow(|attempts| match attempts.prevent_commit[..] {
+    ATTEMPTS.with_borrow(|attempts| match attempts.commit_prevented_by[..] {
         [] => Ok(()),
         _ => Err(Error::TransactionalTest),
     })
 }
 
-/// Called at the end of a subtransaction. `into` is its parent if it committed, and `None` if it was rolled back.
-pub fn subtransaction_ended(ended: SubTransactionId, into: Option<SubTransactionId>) {
-    ATTEMPTS.with_borrow_mut(|attempts| attempts.subtransaction_ended(ended, into));
+/// Called at the end of a subtransaction. `parent` is `None` if it was rolled back.
+pub fn subtransaction_ended(ended: SubTransactionId, parent: Option<SubTransactionId>) {
+    ATTEMPTS.with_borrow_mut(|attempts| attempts.subtransaction_ended(ended, parent));
 }
 
 /// Discards the tracked attempts. Called at the end of a transaction.
@@ -142,16 +143,16 @@ mod tests {
 
     #[test]
     fn attempts_are_tracked_until_the_transaction_ends() {
-        let (own, other) = ([1; 16], [2; 16]);
-        add_begun(identity("k"), own);
-        assert!(has_begun(identity("k"), own) && !has_begun(identity("k"), other));
+        let (token, other) = ([1; 16], [2; 16]);
+        add_begun(identity("k"), token);
+        assert!(has_begun(identity("k"), token) && !has_begun(identity("k"), other));
         assert_eq!(check(), Ok(()));
         prevent_commit(2);
         assert_eq!(check(), Err(Error::TransactionalTest));
         subtransaction_ended(2, None);
         assert_eq!(check(), Ok(()));
         clear();
-        assert!(!has_begun(identity("k"), own));
+        assert!(!has_begun(identity("k"), token));
         set_current(identity("k"), 3, 1);
         assert_eq!(current(), Some((identity("k"), 3)));
         clear();
@@ -171,6 +172,6 @@ mod tests {
             attempts.subtransaction_ended(savepoint + 100, None);
         }
         assert_eq!(attempts.current, [(1, identity("committed"), 2)]);
-        assert_eq!(attempts.prevent_commit, [1]);
+        assert_eq!(attempts.commit_prevented_by, [1]);
     }
 }

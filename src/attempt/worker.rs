@@ -3,9 +3,10 @@
 //! `attempt_may_have_acted`.
 
 use crate::attempt::change::{
-    released, replay_finished, set_current, AttemptStore, Change, Decision,
+    released_outcome, replay_finished, set_current, AttemptStore, Change, Decision,
 };
 use crate::attempt::checks;
+use crate::attempt::history::History;
 use crate::attempt::report::{to_datum, AttemptReport};
 use crate::attempt::state_machine::{AttemptState, Transition};
 use crate::error::{Error, Result};
@@ -13,7 +14,7 @@ use crate::grant::Access;
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::count;
-use crate::once::result::{self, finished, performed};
+use crate::once::result::{self, finished_result, performed_outcome};
 use crate::pg::call::FunctionCall;
 use crate::pg::transaction;
 use crate::record::{AttemptEvent, AttemptRecord, FencingToken, Outcome, RecordState};
@@ -62,11 +63,8 @@ fn checkpoint_attempt<'a>(
         if let Some(data) = recovery_data {
             arguments::check_size(contract, "recovery_data", data)?;
         }
-        worker.checkpoint(
-            recovery_point,
-            recovery_data,
-            checks::choose_lease(contract, lease)?,
-        )
+        let lease = checks::choose_lease(contract, lease)?;
+        worker.checkpoint(recovery_point, recovery_data, lease)
     })
 }
 
@@ -111,6 +109,7 @@ fn mark_attempt_unknown<'a>(
     })
 }
 
+/// Releases an attempt whose worker has not called the provider.
 fn release_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -124,6 +123,7 @@ fn release_attempt<'a>(
     })
 }
 
+/// Releases an attempt whose worker has called the provider without a response. The operation must be repeatable.
 fn retry_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -137,6 +137,8 @@ fn retry_attempt<'a>(
     })
 }
 
+/// Ends a run that may have called the provider, and returns the attempt's state. If `http_status` is given and is not
+/// transient, changes nothing and returns NULL, because the worker must store that response instead.
 fn fail_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -149,16 +151,17 @@ fn fail_attempt<'a>(
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
     let worker = Worker::new(&checked, token)?;
     let note = checks::check_note(note)?;
-    if http_status.is_some()
-        && !checked
-            .contract
-            .is_transient(arguments::check_http_status(http_status)?)
-    {
-        return Ok(call.value(Value::Null));
+    if http_status.is_some() {
+        let http_status = arguments::check_http_status(http_status)?;
+        if !checked.contract.is_transient(http_status) {
+            return Ok(call.value(Value::Null));
+        }
     }
-    Ok(call.value(Value::Text(worker.fail(note)?.outcome.state.name())))
+    let report = worker.fail(note)?;
+    Ok(call.value(Value::Text(report.outcome.state.name())))
 }
 
+/// Returns whether a run other than the token's may have called the provider. That is assumed if the token is old.
 fn attempt_may_have_acted<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -167,12 +170,12 @@ fn attempt_may_have_acted<'a>(
     token: Option<&'a [u8; 16]>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    let Worker {
-        attempts, token, ..
-    } = Worker::new(&checked, token)?;
+    let worker = Worker::new(&checked, token)?;
+    let (attempts, token) = (worker.attempts, worker.token);
     let may_have_acted = match attempts.store.find_attempt(attempts.identity)? {
         Some(found) if found.details.token == Some(token) => {
-            (attempts.history_if(true)?).has_unsettled_run_before(found.details.number, token)
+            let history = History(attempts.store.history(attempts.identity)?);
+            history.earlier_run_may_have_acted(found.details.number, token)
         }
         _ => true,
     };
@@ -188,19 +191,20 @@ fn act_as_worker<'a>(
     act: impl FnOnce(&Worker<'_, 'a>) -> Result<AttemptReport<'a>>,
 ) -> Result<Datum> {
     let checked = checks::open_attempt(call, Access::Use, scope, operation, request_key)?;
-    to_datum(call, &checked, &act(&Worker::new(&checked, token)?)?)
+    let worker = Worker::new(&checked, token)?;
+    to_datum(call, &checked, &act(&worker)?)
 }
 
 /// The validated arguments of a call that passes a fencing token. The token may be old, so each method compares it with
 /// the record's token.
-struct Worker<'o, 'a> {
-    checked: &'o CheckedRequest<'a>,
+struct Worker<'c, 'a> {
+    checked: &'c CheckedRequest<'a>,
     token: FencingToken,
-    attempts: AttemptStore<'o, 'a>,
+    attempts: AttemptStore<'c, 'a>,
 }
 
-impl<'o, 'a> Worker<'o, 'a> {
-    fn new(checked: &'o CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
+impl<'c, 'a> Worker<'c, 'a> {
+    fn new(checked: &'c CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
         let token = *identity::require("token", token)?;
         let deadline = arguments::deadline_for(&checked.contract, None)?;
         Ok(Worker {
@@ -216,9 +220,9 @@ impl<'o, 'a> Worker<'o, 'a> {
 
     /// Extends the lease to `lease` microseconds from now.
     fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
-        self.decide_or_report(|found| {
-            let next = AttemptState::from_record(found)
-                .renew(self.token, self.now().saturating_add(lease));
+        self.apply_or_report(|found| {
+            let until = self.now().saturating_add(lease);
+            let next = AttemptState::from_record(found).renew(self.token, until);
             let outcome = Outcome::acquired(found.record.created_at);
             Ok(next.map(|next| Decision::Change(Change::new(found, next), outcome)))
         })
@@ -233,7 +237,7 @@ impl<'o, 'a> Worker<'o, 'a> {
     ) -> Result<AttemptReport<'a>> {
         // The worker calls the provider next, so the recovery point must survive a crash.
         transaction::force_synchronous_commit();
-        self.decide(|found| {
+        self.apply_decision(|found| {
             let until = self.now().saturating_add(lease);
             let next = AttemptState::from_record(found).checkpoint(self.token, until)?;
             let mut change = Change::new(found, next);
@@ -257,25 +261,20 @@ impl<'o, 'a> Worker<'o, 'a> {
         let response = identity::require("response", response)?;
         let http_status = arguments::check_http_status(http_status)?;
         let contract = &self.checked.contract;
-        let result = finished(state, response, http_status, self.now());
-        let report = self.decide(|found| {
-            match AttemptState::from_record(found).finish(self.token, state)? {
-                Transition::Becomes(next, event) => {
-                    self.attempts.require_durable(self.token)?;
-                    arguments::check_response(contract, response)?;
-                    arguments::require_final_status(
-                        contract,
-                        http_status,
-                        Error::transient_attempt,
-                    )?;
-                    let change = Change::new(found, next)
-                        .with_result(result::stored(self.checked, result))
-                        .with_event(event, None);
-                    let outcome = performed(result, Some(found.record.created_at));
-                    Ok(Decision::Change(change, outcome))
-                }
-                Transition::AlreadyFinished => replay_finished(found, self.checked, result),
-            }
+        let result = finished_result(state, response, http_status, self.now());
+        let report = self.apply_decision(|found| {
+            let transition = AttemptState::from_record(found).finish(self.token, state)?;
+            let Transition::Becomes(next, event) = transition else {
+                return replay_finished(found, self.checked, result);
+            };
+            self.attempts.require_durable(self.token)?;
+            arguments::check_response(contract, response)?;
+            arguments::require_final_status(contract, http_status, Error::transient_attempt)?;
+            let change = Change::new(found, next)
+                .with_result(result::to_stored(self.checked, result))
+                .with_event(event, None);
+            let outcome = performed_outcome(result, Some(found.record.created_at));
+            Ok(Decision::Change(change, outcome))
         })?;
         if !report.outcome.replayed {
             count::performed(self.checked.operation, state);
@@ -285,14 +284,14 @@ impl<'o, 'a> Worker<'o, 'a> {
 
     /// Marks the attempt's outcome as unknown. A retry with an equal note changes nothing and returns the same outcome.
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
-        self.decide(|found| match self.decide_unknown(found, note)? {
-            (decision, kept) if kept == note => Ok(decision),
+        self.apply_decision(|found| match self.decide_unknown(found, note)? {
+            (decision, stored_note) if stored_note == note => Ok(decision),
             _ => Err(Error::EndedDifferently),
         })
     }
 
-    /// Also returns the note that the history will have, which is the earlier one if this worker has marked the
-    /// attempt.
+    /// Decides to mark the outcome as unknown, or only to report it if this worker has already marked it. Also returns
+    /// the note that the history will then have: `note`, or that of the earlier call.
     fn decide_unknown(
         &self,
         found: &AttemptRecord<'a>,
@@ -301,27 +300,27 @@ impl<'o, 'a> Worker<'o, 'a> {
         let next = AttemptState::from_record(found).mark_unknown(self.token, self.now())?;
         self.attempts.require_durable(self.token)?;
         let change = Change::new(found, next).with_event(AttemptEvent::MarkedUnknown, note);
-        let outcome = performed(change.result, Some(found.record.created_at));
-        let history = (self.attempts).history_if(found.record.state == RecordState::Unknown)?;
+        let outcome = performed_outcome(change.result, Some(found.record.created_at));
+        let is_unknown = found.record.state == RecordState::Unknown;
+        let history = self.attempts.history_if(is_unknown)?;
         // Use the latest `MarkedUnknown` entry for this token. There can be several if the record was restored from a
         // backup and then marked as unknown again.
-        let mark = history.0.iter().rfind(|entry| {
+        let earlier = history.0.iter().rfind(|entry| {
             entry.event == AttemptEvent::MarkedUnknown && entry.token == Some(self.token)
         });
-        Ok(match mark {
-            Some(mark) => (
+        Ok(match earlier {
+            Some(entry) => (
                 Decision::Report(AttemptReport::for_worker(outcome, found)),
-                mark.note,
+                entry.note,
             ),
             None => (Decision::Change(change, outcome), note),
         })
     }
 
     /// Releases the attempt, so that the next caller can begin it immediately. `event` is `Released` if the provider
-    /// was not called. It is `Retried` if the provider was called but deduplicates requests, so that calling it again
-    /// is safe.
+    /// was not called, and `Retried` if it was called but deduplicates requests.
     fn release(&self, event: AttemptEvent, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
-        self.decide(|found| self.decide_release(found, event, note))
+        self.apply_decision(|found| self.decide_release(found, event, note))
     }
 
     /// Returns the change that gives up this run's token and lease, and that records `event` in the history.
@@ -336,45 +335,46 @@ impl<'o, 'a> Worker<'o, 'a> {
             if !self.checked.contract.repeatable {
                 return Err(Error::NotRepeatable);
             }
-            // `retry_attempt` means that the provider was called. Calling the provider is safe only after the
-            // attempt's record has been committed.
+            // The provider was called, which is safe only after the attempt's record has been committed.
             self.attempts.require_durable(self.token)?;
         }
         let change = Change::new(found, next).with_event(event, note);
-        Ok(Decision::Change(change, released(found)))
+        Ok(Decision::Change(change, released_outcome(found)))
     }
 
     /// Ends a run that may have called the provider: releases the attempt if it may be repeated, and otherwise marks
     /// its outcome as unknown.
     fn fail(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
-        self.decide_or_report(|found| {
+        self.apply_or_report(|found| {
             if found.details.token != Some(self.token) || !found.record.is_unfinished() {
-                Ok(None)
-            } else if found.record.state == RecordState::Pending && self.checked.contract.repeatable
-            {
-                self.decide_release(found, AttemptEvent::Retried, note)
-                    .map(Some)
-            } else {
-                Ok(Some(self.decide_unknown(found, note)?.0))
+                return Ok(None);
             }
+            if found.record.state == RecordState::Pending && self.checked.contract.repeatable {
+                let decision = self.decide_release(found, AttemptEvent::Retried, note)?;
+                return Ok(Some(decision));
+            }
+            let (decision, _note) = self.decide_unknown(found, note)?;
+            Ok(Some(decision))
         })
     }
 
-    /// Like [`Self::decide`], but reports the attempt's current state if `decide` returns `None` or there is no record.
-    fn decide_or_report(
+    /// Like [`Self::apply_decision`], but only reports the state if `decide` returns `None` or there is no record.
+    fn apply_or_report(
         &self,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Option<Decision<'a>>>,
     ) -> Result<AttemptReport<'a>> {
-        let report = self.attempts.decide(Some(self.token), |found| {
-            Ok(decide(found)?.unwrap_or_else(|| {
-                let now = self.now();
-                let outcome = Outcome::at(&found.record, now);
-                Decision::Report(if found.details.token == Some(self.token) {
-                    AttemptReport::for_worker(outcome, found)
-                } else {
-                    AttemptReport::for_observer(outcome, found, now)
-                })
-            }))
+        let report = self.attempts.apply_decision(Some(self.token), |found| {
+            if let Some(decision) = decide(found)? {
+                return Ok(decision);
+            }
+            let now = self.now();
+            let outcome = Outcome::at(&found.record, now);
+            let report = if found.details.token == Some(self.token) {
+                AttemptReport::for_worker(outcome, found)
+            } else {
+                AttemptReport::for_observer(outcome, found, now)
+            };
+            Ok(Decision::Report(report))
         })?;
         let report = report.unwrap_or(AttemptReport::GONE);
         if report.details.token == Some(self.token) {
@@ -383,11 +383,12 @@ impl<'o, 'a> Worker<'o, 'a> {
         Ok(report)
     }
 
-    fn decide(
+    /// Applies the decision of `decide` to the record, and makes this the transaction's current attempt.
+    fn apply_decision(
         &self,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,
     ) -> Result<AttemptReport<'a>> {
-        let report = self.attempts.decide(Some(self.token), decide)?;
+        let report = self.attempts.apply_decision(Some(self.token), decide)?;
         let report = report.ok_or(Error::StaleToken)?;
         set_current(self.checked, &report)?;
         Ok(report)

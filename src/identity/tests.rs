@@ -6,9 +6,9 @@ use crate::value::tests::text;
 #[test]
 fn the_limit_counts_bytes_and_not_characters() {
     let fits = text(&("é".repeat(127) + "e"));
-    let over = text(&"é".repeat(128));
+    let too_long = text(&"é".repeat(128));
     assert!(check_name("request_key", Some(fits)).is_ok());
-    let error = check_name("request_key", Some(over)).expect_err("too long");
+    let error = check_name("request_key", Some(too_long)).expect_err("too long");
     assert_eq!(
         error.report().message,
         "request_key is too long: 256 bytes, at most 255 are allowed"
@@ -24,13 +24,13 @@ fn an_operation_is_displayed_by_its_name() {
 #[test]
 fn an_operation_is_a_name_and_a_version() {
     for good in ["debit:v1", "a:v0", "0.x_y-z:v12"] {
-        assert!(is_operation(good.as_bytes()), "{good}");
+        assert!(is_operation_name(good.as_bytes()), "{good}");
     }
     for bad in [
         "", "debit", "debit:v", "debit:1", "Debit:v1", ":v1", "-x:v1", "a b:v1", "a:v1 ", "a:b:v1",
         "a:v1x", "é:v1",
     ] {
-        assert!(!is_operation(bad.as_bytes()), "{bad}");
+        assert!(!is_operation_name(bad.as_bytes()), "{bad}");
     }
 }
 

@@ -22,6 +22,7 @@ pub fn idempotency_contract_defaults(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.value(Value::Json(defaults)))
 }
 
+/// Returns the operation's setting `reconcile`: whether an unfinished attempt waits for a verdict instead of expiring.
 fn needs_reconciliation<'a>(call: &FunctionCall<'a>, operation: Option<Text<'a>>) -> Result<Datum> {
     let operation = Operation::parse(operation)?;
     let store = permission::open_for_any_scope(call, Access::Use)?;
@@ -29,6 +30,7 @@ fn needs_reconciliation<'a>(call: &FunctionCall<'a>, operation: Option<Text<'a>>
     Ok(call.value(Value::Bool(contract.reconcile)))
 }
 
+/// The trigger function that makes all sessions discard their cached contracts and grants when either changes.
 pub fn idempotency_invalidate_cache(call: &FunctionCall<'_>) -> Result<Datum> {
     if let Some(table) = call.triggering_table() {
         extension::invalidate_relcache(table);

@@ -10,9 +10,9 @@ use crate::store::Store;
 use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
-/// Returns the expression that replaces a call, or nothing. It keeps Citus from delegating a call that is part of a
-/// larger statement, has a NULL scope, depends on this session's settings or transaction mode, or is made by a role
-/// that Citus cannot connect as.
+/// Returns the expression that replaces a call, or a null pointer to leave it unchanged. The replacement keeps Citus
+/// from delegating a call that is part of a larger statement, has a NULL scope, depends on this session's settings or
+/// transaction mode, or is made by a role that Citus cannot connect as.
 pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()
@@ -31,14 +31,14 @@ pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Dat
 }
 
 /// Rewrites a debit or credit so that it passes this session's `idempotency.wait_timeout` to the Citus worker. Returns
-/// `None` if the call must run on this node instead. Calls of all other functions must, because their effects may need
-/// local tables, and because an attempt's history records the caller's `application_name`.
+/// `None` if the call must run on this node instead. That applies to all other functions, because their effects may
+/// need local tables, and because an attempt's history records the caller's `application_name`.
 fn with_wait_timeout(
     call: &FunctionCall<'_>,
     planned: &PlannedCall<'_>,
     timeout: Duration,
 ) -> Result<Option<Datum>> {
-    let amount = match planned.function_name().as_str() {
+    let amount_index = match planned.function_name().as_str() {
         "debit_once" | "debit_request" => 2,
         "consume_once" => 3,
         _ => return Ok(None),
@@ -58,5 +58,5 @@ fn with_wait_timeout(
     let schema = &store.installation().schema;
     let wrapper = citus::callable_function(schema, "idempotency_with_wait_timeout(int8, int4)");
     let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    Ok(wrapper.map(|wrapper| planned.with_argument_through(amount, wrapper, milliseconds)))
+    Ok(wrapper.map(|wrapper| planned.with_argument_through(amount_index, wrapper, milliseconds)))
 }

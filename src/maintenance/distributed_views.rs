@@ -43,14 +43,8 @@ fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>)
             Scopes::One(scope) => scope.to_vec(),
             Scopes::Setting(name) => setting::value(name).unwrap_or_default(),
         };
-        if grant::permit(
-            core::slice::from_ref(grant),
-            access,
-            || scope.clone(),
-            setting::value,
-        )
-        .is_ok()
-        {
+        let only_this_grant = core::slice::from_ref(grant);
+        if grant::permit(only_this_grant, access, || scope.clone(), setting::value).is_ok() {
             scopes.push(memory.text(&scope));
         }
     }

@@ -23,8 +23,8 @@ fn idempotency_has_access<'a>(
 ) -> Result<Datum> {
     let access = identity::require("access", access)?;
     let access = Access::from_name(access.bytes()).ok_or(Error::InvalidAccess)?;
-    let has = permission::has_access(call, access, scope)?;
-    Ok(call.value(Value::Bool(has)))
+    let has_access = permission::has_access(call, access, scope)?;
+    Ok(call.value(Value::Bool(has_access)))
 }
 
 /// Gives grantees the SQL privileges that their grants require. The statements run as the table owner even if the

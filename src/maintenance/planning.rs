@@ -17,6 +17,8 @@ thread_local! {
     static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
 }
 
+/// The planner support function. The inner `Option` of `request` is `None` unless it is a `SupportRequestSimplify`.
+/// Returns the expression that replaces the call, or a null pointer to leave it unchanged.
 fn idempotency_plan_call<'a>(
     call: &FunctionCall<'a>,
     request: Option<Option<PlannedCall<'a>>>,
@@ -32,7 +34,8 @@ fn idempotency_plan_call<'a>(
     }
 }
 
-/// Warns once per session. The fault itself needs a concurrent update, so a developer's tests rarely show it.
+/// Warns, once per session, if a READ COMMITTED recheck could evaluate `accept_message` or `accept_position` twice. The
+/// warning comes at planning time, because tests rarely have the concurrent update that would lose a message.
 fn warn_about_recheck(planned: &PlannedCall<'_>) {
     if HAS_WARNED.get() || !planned.may_be_rechecked() {
         return;

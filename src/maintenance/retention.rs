@@ -34,7 +34,7 @@ fn purge_idempotency(
     max_rows: Option<i64>,
     time_limit: Option<i128>,
 ) -> Result<Datum> {
-    let batch_size = require_rows("batch_size", batch_size)?;
+    let batch_size = require_positive("batch_size", batch_size)?;
     if max_rows.is_some_and(|rows| rows < 1) || time_limit.is_some_and(|limit| limit <= 0) {
         return Err(Error::PurgeLimit);
     }
@@ -42,38 +42,38 @@ fn purge_idempotency(
     if !call.may_commit() {
         return Err(Error::InTransaction);
     }
-    let began = transaction::clock();
-    let is_late =
-        || time_limit.is_some_and(|limit| i128::from(transaction::clock() - began) >= limit);
-    // The merge of the late transactions has its own transaction, so that a failing batch does not undo it.
+    let started_at = transaction::clock();
+    let is_out_of_time =
+        || time_limit.is_some_and(|limit| i128::from(transaction::clock() - started_at) >= limit);
+    // `begin_purge` merges the list of late commits. Run it in a separate transaction, which no failing batch undoes.
     transaction::commit_and_begin();
     let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
-    let (mut purged, mut noticed) = (0, began);
-    let rest = loop {
-        let left = max_rows.map_or(i64::MAX, |limit| limit - purged);
-        let wanted = i32::try_from(left).unwrap_or(i32::MAX).min(batch_size);
+    let (mut purged, mut last_notice_at) = (0, started_at);
+    let notice_suffix = loop {
+        let remaining = max_rows.map_or(i64::MAX, |limit| limit - purged);
+        let batch_rows = i32::try_from(remaining).unwrap_or(i32::MAX).min(batch_size);
         transaction::commit_and_begin();
-        let Some(batch) =
-            call.in_temporary_context(|call| open_to_operate(call, None)?.purge(wanted, round))?
+        let Some(batch_purged) = call
+            .in_temporary_context(|call| open_to_operate(call, None)?.purge(batch_rows, round))?
         else {
             break "";
         };
-        purged += batch;
-        if max_rows.is_some_and(|limit| purged >= limit) || is_late() {
+        purged += batch_purged;
+        if max_rows.is_some_and(|limit| purged >= limit) || is_out_of_time() {
             break ", more may be left";
         }
-        if transaction::clock() - noticed >= PROGRESS_INTERVAL {
+        if transaction::clock() - last_notice_at >= PROGRESS_INTERVAL {
             errors::notice(&format!("{purged} records purged so far"));
-            noticed = transaction::clock();
+            last_notice_at = transaction::clock();
         }
     };
     // Commit the last batch here, so that a later error in the caller cannot roll it back.
     transaction::commit();
-    errors::notice(&format!("{purged} records purged{rest}"));
+    errors::notice(&format!("{purged} records purged{notice_suffix}"));
     Ok(call.void())
 }
 
-/// Yields the CPU to other sessions. The purge statements call this for each record.
+/// Yields the CPU to other sessions. Returns true, so that a purge statement can call it for each record in `WHERE`.
 fn idempotency_offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
     throttle::yield_cpu();
     Ok(call.value(Value::Bool(true)))
@@ -81,28 +81,28 @@ fn idempotency_offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
 
 /// Purges at most `max_rows` expired records in the caller's transaction.
 fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
-    let max_rows = require_rows("max_rows", max_rows)?;
+    let max_rows = require_positive("max_rows", max_rows)?;
     let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
-    let mut left = max_rows;
-    while left > 0 {
+    let mut remaining = max_rows;
+    while remaining > 0 {
         let Some(purged) =
-            call.in_temporary_context(|call| open_to_operate(call, None)?.purge(left, round))?
+            call.in_temporary_context(|call| open_to_operate(call, None)?.purge(remaining, round))?
         else {
             break;
         };
-        left = left.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
+        remaining = remaining.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
     }
-    Ok(call.value(Value::Bigint(i64::from(max_rows - left))))
+    Ok(call.value(Value::Bigint(i64::from(max_rows - remaining))))
 }
 
-/// Purges one batch of `round`, or of a new round if that is NULL. Returns the number of records purged, and the round
-/// to pass to the next step, or NULL if it has ended.
+/// Purges one batch. `round` identifies a pass over the tables, and NULL begins a new pass. Returns the number of
+/// records purged, and the `round` to pass to the next step, or NULL if the pass has ended.
 fn idempotency_purge_step(
     call: &FunctionCall<'_>,
     max_rows: Option<i32>,
     round: Option<i64>,
 ) -> Result<Datum> {
-    let max_rows = require_rows("max_rows", max_rows)?;
+    let max_rows = require_positive("max_rows", max_rows)?;
     let round = match round {
         Some(round) => round,
         None => open_to_operate(call, None)?.begin_purge()?,
@@ -119,6 +119,7 @@ fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.void())
 }
 
+/// Erases the stored requests and responses of a scope, and returns the number of records affected.
 fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Datum> {
     let target = open_erasure(call, scope)?;
     transaction::prevent_if_read_only(c"UPDATE");
@@ -126,6 +127,7 @@ fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<
     Ok(call.value(Value::Bigint(erased)))
 }
 
+/// Erases one stored request and its response, and returns whether the key had a record to erase.
 fn forget_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -150,7 +152,7 @@ fn open_to_operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Resu
 }
 
 /// Rejects a row count that is NULL or less than 1. `what` is the argument's name.
-fn require_rows(what: &str, rows: Option<i32>) -> Result<i32> {
+fn require_positive(what: &str, rows: Option<i32>) -> Result<i32> {
     let rows = identity::require(what, rows)?;
     if rows < 1 {
         return Err(Error::purge_batch_size(what));

@@ -18,6 +18,7 @@ sql_functions! {
     idempotency_accept_messages_0_1(Text, Texts, Jsons, Interval) = accept_messages;
 }
 
+/// Records the message for the subscriber. Returns true if it is new, and false if it is a duplicate.
 fn accept_message<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -28,15 +29,16 @@ fn accept_message<'a>(
     let CheckedMessage { inbox, message_id } = batch::open_message(call, subscriber, message_id)?;
     let keyed_call = KeyedCall {
         identity: Identity::message(inbox.subscriber, message_id),
-        incoming: batch::incoming(inbox.subscriber, message_id, message, &inbox.contract),
+        incoming: batch::incoming_request(inbox.subscriber, message_id, message, &inbox.contract),
         account_id: None,
         contract: Some(Rc::clone(&inbox.contract)),
         deadline: arguments::deadline_for(&inbox.contract, wait_timeout)?,
     };
-    let once = once(&inbox.store, &keyed_call, &AcceptEffect)?;
-    Ok(call.value(Value::Bool(matches!(once, OnceResult::Performed { .. }))))
+    let result = once(&inbox.store, &keyed_call, &AcceptEffect)?;
+    Ok(call.value(Value::Bool(matches!(result, OnceResult::Performed { .. }))))
 }
 
+/// Records a batch of messages, and returns one row per delivery: its ordinality, its ID and the decision.
 fn accept_messages<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -85,9 +87,10 @@ pub fn accept_batch<'a>(
     deadline: Deadline,
 ) -> Result<Vec<MessageDecision>> {
     let DecidedBatch { decisions, .. } = decide_many(store, batch, deadline)?;
-    let new = decisions
-        .iter()
-        .filter(|&&decision| decision == MessageDecision::Accepted);
-    new.for_each(|_| count::performed(Operation::Message, RecordState::Completed));
+    for &decision in &decisions {
+        if decision == MessageDecision::Accepted {
+            count::performed(Operation::Message, RecordState::Completed);
+        }
+    }
     Ok(decisions)
 }

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{Delivery, MessageBatch};
 use crate::message::decide::{decide_many, DecidedBatch, MessageDecision};
-use crate::message::failure::{is_server_error, may_be_internal, FailureSearch};
+use crate::message::failure::{is_internal_error, is_server_error, FailureSearch};
 use crate::once::count;
 use crate::once::unfinished::{self, ReservationKind};
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
@@ -64,57 +64,59 @@ pub fn apply<'a>(
     let (subscriber, deliveries) = (batch.subscriber, &batch.deliveries);
     let DecidedBatch {
         decisions,
-        first,
-        failed,
+        first_indexes,
+        errors,
     } = decide_many(store, batch, deadline)?;
     let mut outcomes: Vec<MessageOutcome<'a>> =
         allocator::collect(decisions.into_iter().map(MessageOutcome::Decided));
     if on_error == OnError::Stop {
-        let has_failed = |outcome: &MessageOutcome<'_>| {
+        // Skip the new messages that follow the first invalid delivery.
+        let is_invalid = |outcome: &MessageOutcome<'_>| {
             *outcome == MessageOutcome::Decided(MessageDecision::Failed)
         };
-        let end = outcomes
+        let first_invalid = outcomes
             .iter()
-            .position(has_failed)
+            .position(is_invalid)
             .unwrap_or(outcomes.len());
-        for outcome in &mut outcomes[end..] {
+        for outcome in &mut outcomes[first_invalid..] {
             if *outcome == MessageOutcome::Decided(MessageDecision::Accepted) {
                 *outcome = MessageOutcome::NotReached;
             }
         }
     }
-    let is_new = |&n: &usize| outcomes[n] == MessageOutcome::Decided(MessageDecision::Accepted);
+    let is_new = |&i: &usize| outcomes[i] == MessageOutcome::Decided(MessageDecision::Accepted);
     let indexes: Vec<usize> = (0..outcomes.len()).filter(is_new).collect();
     if !indexes.is_empty() {
-        let new = allocator::collect(indexes.iter().map(|&n| deliveries[n]));
-        perform(
+        let new_messages = allocator::collect(indexes.iter().map(|&i| deliveries[i]));
+        run_effect(
             store,
             subscriber,
-            (indexes, new),
+            indexes,
+            new_messages,
             effect,
             on_error,
             &mut outcomes,
         )?;
     }
-    withdraw_unapplied(store, subscriber, deliveries, &mut outcomes)?;
-    report_failed(store, failed, &first, on_error, &mut outcomes);
+    delete_unapplied(store, subscriber, deliveries, &mut outcomes)?;
+    report_invalid(store, errors, &first_indexes, on_error, &mut outcomes);
     Ok(outcomes)
 }
 
 /// Marks the deliveries that failed validation as `Failed`, or as `NotReached` if `on_error` is `stop` and an earlier
 /// delivery has failed. Later deliveries of an invalid message get the outcome of its first delivery.
-fn report_failed<'a>(
+fn report_invalid<'a>(
     store: &Store<'a>,
-    failed: Vec<Option<Error>>,
-    first: &[usize],
+    errors: Vec<Option<Error>>,
+    first_indexes: &[usize],
     on_error: OnError,
     outcomes: &mut [MessageOutcome<'a>],
 ) {
     let text = |text: &str| store.memory().text(text.as_bytes());
     let mut has_stopped = false;
-    for (n, error) in failed.into_iter().enumerate() {
+    for (i, error) in errors.into_iter().enumerate() {
         if let Some(report) = error.map(Error::report) {
-            outcomes[n] = if has_stopped {
+            outcomes[i] = if has_stopped {
                 MessageOutcome::NotReached
             } else {
                 MessageOutcome::Failed {
@@ -123,38 +125,41 @@ fn report_failed<'a>(
                 }
             };
         }
-        if outcomes[n] == MessageOutcome::Decided(MessageDecision::Failed) {
-            outcomes[n] = outcomes[first[n]];
+        if outcomes[i] == MessageOutcome::Decided(MessageDecision::Failed) {
+            outcomes[i] = outcomes[first_indexes[i]];
         }
         has_stopped |=
-            on_error == OnError::Stop && matches!(outcomes[n], MessageOutcome::Failed { .. });
+            on_error == OnError::Stop && matches!(outcomes[i], MessageOutcome::Failed { .. });
     }
 }
 
-/// Runs the effect for the `new` messages and fills in their `outcomes`. `indexes` has their indexes in the batch.
-fn perform<'a>(
+/// Runs the effect for `new_messages`, whose indexes in the batch are `indexes`, and fills in their `outcomes`. After
+/// an error, runs smaller ranges of messages until the failing one is isolated.
+fn run_effect<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
-    (indexes, new): (Vec<usize>, Vec<Delivery<'a>>),
+    indexes: Vec<usize>,
+    new_messages: Vec<Delivery<'a>>,
     effect: Oid,
     on_error: OnError,
     outcomes: &mut [MessageOutcome<'a>],
 ) -> Result<()> {
-    let mut search = FailureSearch::new(new.len());
-    let mut retried = None;
-    while let Some(range) = search.next() {
-        let first = range.start;
-        let messages = &new[range.clone()];
+    let mut search = FailureSearch::new(new_messages.len());
+    let mut retried_range = None;
+    while let Some(range) = search.next_range() {
+        let start = range.start;
+        let messages = &new_messages[range.clone()];
         match memory::temporary(|scratch| run_range(store, scratch, subscriber, messages, effect))?
         {
             RangeResult::Applied(responses) => {
+                // A set-based effect returns no responses, so pad the list with `None`.
                 let responses = responses
                     .into_iter()
                     .map(Some)
                     .chain(core::iter::repeat(None));
-                for (&n, response) in indexes[range].iter().zip(responses) {
+                for (&i, response) in indexes[range].iter().zip(responses) {
                     count::performed(Operation::Message, RecordState::Completed);
-                    outcomes[n] = MessageOutcome::Applied(response);
+                    outcomes[i] = MessageOutcome::Applied(response);
                 }
                 search.record_success();
             }
@@ -162,16 +167,16 @@ fn perform<'a>(
             RangeResult::Failed {
                 outcome: MessageOutcome::Failed { sqlstate, .. },
                 ..
-            } if may_be_internal(sqlstate.bytes()) && retried != Some(range.clone()) => {
-                retried = Some(range);
+            } if is_internal_error(sqlstate.bytes()) && retried_range != Some(range.clone()) => {
+                retried_range = Some(range);
             }
             RangeResult::Failed { offset, outcome } => {
-                if let Some(failing) = search.record_failure(offset.map(|offset| first + offset)) {
+                if let Some(failing) = search.record_failure(offset.map(|offset| start + offset)) {
                     outcomes[indexes[failing]] = outcome;
                     if on_error == OnError::Stop {
-                        indexes[failing + 1..]
-                            .iter()
-                            .for_each(|&n| outcomes[n] = MessageOutcome::NotReached);
+                        for &i in &indexes[failing + 1..] {
+                            outcomes[i] = MessageOutcome::NotReached;
+                        }
                         break;
                     }
                 }
@@ -186,7 +191,7 @@ fn perform<'a>(
 /// If the batch has further deliveries with the ID of an unapplied message, they get the same outcome as that message,
 /// even if their content differs, because no record remains to conflict with. Reporting a mismatch would be unsafe: a
 /// consumer that discards mismatches by ID would also discard the unapplied message.
-fn withdraw_unapplied<'a>(
+fn delete_unapplied<'a>(
     store: &Store<'a>,
     subscriber: Text<'a>,
     deliveries: &[Delivery<'a>],
@@ -204,13 +209,13 @@ fn withdraw_unapplied<'a>(
     }
     let mut ids = allocator::with_capacity(unapplied.len());
     for (delivery, outcome) in deliveries.iter().zip(outcomes) {
-        let Some(&first) = unapplied.get(delivery.id().bytes()) else {
+        let Some(&first_outcome) = unapplied.get(delivery.id().bytes()) else {
             continue;
         };
         match outcome {
             MessageOutcome::Decided(
                 MessageDecision::DuplicateInBatch | MessageDecision::Mismatch,
-            ) => *outcome = first,
+            ) => *outcome = first_outcome,
             MessageOutcome::Failed { .. } | MessageOutcome::NotReached => ids.push(delivery.id()),
             _ => {}
         }
@@ -229,7 +234,7 @@ enum RangeResult<'a> {
 }
 
 /// Runs the effect on `messages` in one subtransaction. An error rolls all of them back and is returned as `Failed`,
-/// unless it is the server's fault, in which case it is raised again.
+/// unless it is a server error, such as a deadlock, which is rethrown.
 ///
 /// The effect's arguments, its state and its error are allocated in `scratch`, which the caller frees after each range.
 /// The abort of the subtransaction still uses that state, so it cannot be freed any earlier.
@@ -243,7 +248,7 @@ fn run_range<'a>(
     let offset = Cell::new(None);
     // Prepare the effect outside the subtransaction. If its function was dropped or the caller lacks EXECUTE privilege,
     // the whole call must fail, not one message.
-    let (function, signature) = resolve(effect)?;
+    let (function, signature) = lookup_effect(effect)?;
     let effect = function.prepare(scratch);
     let content = |delivery: &Delivery<'a>| delivery.message.unwrap_or(Json::null());
     let perform = || match signature {
@@ -254,8 +259,8 @@ fn run_range<'a>(
             vec![]
         }
         EffectSignature::Single => {
-            let each = messages.iter().enumerate().map(|(n, delivery)| {
-                offset.set(Some(n));
+            let responses = messages.iter().enumerate().map(|(i, delivery)| {
+                offset.set(Some(i));
                 let identity = Identity::message(subscriber, delivery.id());
                 unfinished::open(
                     identity.to_owned(),
@@ -266,7 +271,7 @@ fn run_range<'a>(
                 unfinished::close_running();
                 response
             });
-            allocator::collect(each)
+            allocator::collect(responses)
         }
     };
     subtransaction::run(
@@ -284,12 +289,12 @@ fn run_range<'a>(
     )
 }
 
-/// Resolves `function` as a per-message or set-based effect.
-fn resolve(function: Oid) -> Result<(EffectFunction, EffectSignature)> {
-    let with =
+/// Looks up `function` as a per-message effect, or else as a set-based effect.
+fn lookup_effect(function: Oid) -> Result<(EffectFunction, EffectSignature)> {
+    let lookup_as =
         |signature| EffectFunction::lookup(function, signature).map(|found| (found, signature));
-    with(EffectSignature::Single)
-        .or_else(|_| with(EffectSignature::Batch))
+    lookup_as(EffectSignature::Single)
+        .or_else(|_| lookup_as(EffectSignature::Batch))
         .map_err(|unsuitable| match unsuitable {
             UnsuitableEffect::Missing => Error::NoEffect,
             UnsuitableEffect::WrongSignature => Error::UnsuitableBatchEffect,

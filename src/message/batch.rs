@@ -58,6 +58,7 @@ fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox
     })
 }
 
+/// Validates the subscriber and message ID, and opens the subscriber's inbox.
 pub fn open_message<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -121,7 +122,7 @@ fn check_deliveries<'a>(
 
 /// Wraps a delivered message as an [`IncomingRequest`]. If the contract stores a digest of the message, the subscriber
 /// and message ID are hashed into it.
-pub fn incoming<'a>(
+pub fn incoming_request<'a>(
     subscriber: Text<'a>,
     message_id: Text<'a>,
     message: Option<Json<'a>>,
@@ -141,14 +142,15 @@ pub fn incoming<'a>(
 /// Returns, for each delivery, the error if its ID is NULL, empty or too long. The errors are returned instead of
 /// raised, so that the rest of the batch is still processed.
 pub fn find_invalid_ids(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
-    let error = |(index, delivery): (usize, &Delivery<'_>)| {
+    let check_id = |(index, delivery): (usize, &Delivery<'_>)| {
         let id = delivery.message_id;
+        // Return early for a valid ID, to avoid formatting the argument name.
         if id.is_some_and(|id| (1..=MAX_NAME_BYTES).contains(&id.bytes().len())) {
             return None;
         }
         identity::check_name(&format!("message_ids[{}]", index + 1), id).err()
     };
-    allocator::collect(deliveries.iter().enumerate().map(error))
+    allocator::collect(deliveries.iter().enumerate().map(check_id))
 }
 
 /// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
@@ -210,11 +212,11 @@ mod tests {
         ] {
             assert!(check_deliveries(ids, messages).is_err());
         }
-        let table = List {
+        let two_dimensional = List {
             dimensions: 2,
             elements: vec![id; 4],
         };
-        let reported = error_message(Some(table), None);
+        let reported = error_message(Some(two_dimensional), None);
         assert_eq!(reported, "message_ids must have one dimension, not 2");
     }
 

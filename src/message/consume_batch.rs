@@ -14,6 +14,7 @@ sql_functions! {
     idempotency_consume_batch_0_1(Text, Texts, Jsons, Procedure, Text, Interval) = consume_batch;
 }
 
+/// Runs the function `effect` for the new messages of a batch, and returns one row per delivery with its outcome.
 fn consume_batch<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -31,12 +32,12 @@ fn consume_batch<'a>(
     let rows = (1..)
         .zip(&batch.deliveries)
         .zip(&outcomes)
-        .map(|((ordinality, delivery), outcome)| row(ordinality, delivery, outcome));
+        .map(|((ordinality, delivery), outcome)| result_row(ordinality, delivery, outcome));
     let rows = allocator::collect(rows);
     Ok(call.rows(rows.iter().map(<[Value<'a>; 6]>::as_slice)))
 }
 
-fn row<'a>(
+fn result_row<'a>(
     ordinality: i64,
     delivery: &Delivery<'a>,
     outcome: &MessageOutcome<'a>,

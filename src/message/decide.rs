@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result, INVALID_ARGUMENT};
 use crate::identity::{Identity, Operation};
-use crate::message::batch::{incoming, Delivery, MessageBatch};
+use crate::message::batch::{incoming_request, Delivery, MessageBatch};
 use crate::message::reserve::{reserve_batch, ReservedBatch};
 use crate::once::count;
 use crate::once::replay::{wait_until_durable, Durability};
@@ -48,9 +48,9 @@ impl MessageDecision {
 pub struct DecidedBatch {
     pub decisions: Vec<MessageDecision>,
     /// For each delivery, the index of the first delivery with the same message ID.
-    pub first: Vec<usize>,
+    pub first_indexes: Vec<usize>,
     /// The validation error of each failed message, stored at the index of its first delivery.
-    pub failed: Vec<Option<Error>>,
+    pub errors: Vec<Option<Error>>,
 }
 
 /// Classifies the deliveries as if `accept_message` were called for each in batch order, and inserts records for the
@@ -64,45 +64,47 @@ pub fn decide_many<'a>(
     wait_until_durable(store, Operation::Message, deadline, Durability::Session)?;
     Ok(DecidedBatch {
         decisions: classify(batch, &reserved, store.now())?,
-        first: reserved.first,
-        failed: reserved.failed,
+        first_indexes: reserved.first_indexes,
+        errors: reserved.errors,
     })
 }
 
-/// Compares each delivery with its message's record, and counts the verdicts.
+/// Compares each delivery with the record of its message, and counts the verdicts in the metrics.
 fn classify<'a>(
     batch: &MessageBatch<'a>,
     reserved: &ReservedBatch<'a>,
     now: i64,
 ) -> Result<Vec<MessageDecision>> {
     let ReservedBatch {
-        first,
+        first_indexes,
         records,
         is_inserted,
-        failed,
+        errors,
     } = reserved;
     let (contract, subscriber, deliveries) = (&batch.contract, batch.subscriber, &batch.deliveries);
-    let stored = allocator::collect(
+    let comparisons = allocator::collect(
         records
             .iter()
             .map(|record| Some(StoredComparison::new(&record.as_ref()?.request))),
     );
-    let decide = |(n, delivery): (usize, &Delivery<'a>)| {
-        if failed[first[n]].is_some() {
+    let decide = |(i, delivery): (usize, &Delivery<'a>)| {
+        let first = first_indexes[i];
+        if errors[first].is_some() {
             return Ok(MessageDecision::Failed);
         }
-        let (Some(record), Some(stored)) = (&records[first[n]], &stored[first[n]]) else {
+        let (Some(record), Some(comparison)) = (&records[first], &comparisons[first]) else {
+            // Every insert of this message conflicted, and no lookup found its record.
             return Err(Error::Serialization);
         };
-        if is_inserted[n] {
+        if is_inserted[i] {
             return Ok(MessageDecision::Accepted);
         }
         let identity = Identity::message(subscriber, delivery.id());
-        let request = incoming(subscriber, delivery.id(), delivery.message, contract);
-        let verdict = record::replay_one_of_many(record, stored, &request, now);
+        let request = incoming_request(subscriber, delivery.id(), delivery.message, contract);
+        let verdict = record::replay_one_of_many(record, comparison, &request, now);
         count::verdict(identity, record, &verdict, now);
         match verdict {
-            ReplayVerdict::Replay(_) if first[n] == n => Ok(MessageDecision::Duplicate),
+            ReplayVerdict::Replay(_) if first == i => Ok(MessageDecision::Duplicate),
             ReplayVerdict::Replay(_) => Ok(MessageDecision::DuplicateInBatch),
             // This message is too large or too deep to have been stored, so it cannot equal the accepted message.
             ReplayVerdict::Incomparable(error) if error.reason() == Some(INVALID_ARGUMENT) => {

@@ -47,8 +47,8 @@ pub fn open_request_with<'a>(
     operation: Option<Text<'a>>,
     request_key: Option<Text<'a>>,
 ) -> Result<CheckedRequest<'a>> {
-    let passed = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
-    call.set_error_context(passed(scope), passed(operation), passed(request_key));
+    let to_value = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
+    call.set_error_context(to_value(scope), to_value(operation), to_value(request_key));
     let scope = identity::check_name("scope", scope)?;
     let operation = Operation::parse(operation)?;
     if operation != Operation::Credit {
@@ -70,8 +70,8 @@ pub fn open_request_with<'a>(
             // The key's record may have been stored before the contract's `max_key_bytes` was lowered, so accept any
             // length up to the highest limit that a contract can set. `max_key_bytes` is enforced later, if the key has
             // no record.
-            let could_be = key.is_some_and(|key| key.bytes().len() <= MAX_KEY_BYTES);
-            let max_bytes = if could_be {
+            let may_have_record = key.is_some_and(|key| key.bytes().len() <= MAX_KEY_BYTES);
+            let max_bytes = if may_have_record {
                 MAX_KEY_BYTES
             } else {
                 contract.max_key_bytes
@@ -171,8 +171,8 @@ impl<'a> CheckedRequest<'a> {
 }
 
 /// Rejects a message or recovery data that exceeds the contract's `max_request_bytes`. `what` is the argument's name.
-pub fn check_size(contract: &Contract, what: impl Display, message: Json<'_>) -> Result<()> {
-    body::check(what, message, contract.max_request_bytes)
+pub fn check_size(contract: &Contract, what: impl Display, json: Json<'_>) -> Result<()> {
+    body::check(what, json, contract.max_request_bytes)
 }
 
 /// Rejects a response that is larger than its contract allows.
@@ -184,10 +184,10 @@ pub fn check_response(contract: &Contract, response: Json<'_>) -> Result<()> {
 pub fn require_final_status(
     contract: &Contract,
     http_status: i32,
-    error: fn(i32) -> Error,
+    make_error: fn(i32) -> Error,
 ) -> Result<()> {
     if contract.is_transient(http_status) {
-        return Err(error(http_status));
+        return Err(make_error(http_status));
     }
     Ok(())
 }
@@ -200,6 +200,7 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
     };
     match u64::try_from(interval) {
         Ok(microseconds) => Ok(Deadline::after(Some(Duration::from_micros(microseconds)))),
+        // An interval that is too long to represent means no limit.
         Err(_) if interval > 0 => Ok(Deadline::NEVER),
         Err(_) => Err(Error::NegativeWait),
     }

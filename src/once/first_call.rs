@@ -7,7 +7,8 @@ use crate::identity::{self, Identity, Operation};
 use crate::record::IncomingRequest;
 use crate::{body, settings};
 
-/// Rejects a first call that violates its contract, or the fixed limits of `consume_once`.
+/// Rejects a first call that violates its contract, or the fixed limits of `consume_once`. `contract` is `None` for
+/// `debit_once` and `consume_once`.
 pub fn check_first_call(
     contract: Option<&Contract>,
     identity: Identity<'_>,

@@ -3,7 +3,7 @@
 use crate::contract::Contract;
 use crate::pg::call::FunctionCall;
 use crate::record::Outcome;
-use crate::value::Value;
+use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 
 /// Returns an outcome as an `idempotency_outcome` datum. The contract's retention determines `expires_at`.
@@ -15,8 +15,8 @@ pub fn to_datum<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &C
 pub fn columns<'a>(outcome: &Outcome<'a>, contract: &Contract) -> [Value<'a>; 11] {
     let output = outcome.output;
     let refusal = output.refusal;
-    let text = |text| Option::map_or(text, Value::Null, Value::Text);
-    let time = |time| Option::map_or(time, Value::Null, Value::Timestamp);
+    let text = |text: Option<Text<'a>>| text.map_or(Value::Null, Value::Text);
+    let time = |time: Option<i64>| time.map_or(Value::Null, Value::Timestamp);
     [
         Value::Text(outcome.state.name()),
         Value::Bool(outcome.replayed),

@@ -124,8 +124,8 @@ pub fn once<'a, E: Effect<'a>>(
             created_at,
             result: predicted,
         } => {
-            let (identity, subtransaction) =
-                (call.identity.to_owned(), transaction::subtransaction_id());
+            let identity = call.identity.to_owned();
+            let subtransaction = transaction::subtransaction_id();
             unfinished::open(identity, ReservationKind::Running, subtransaction);
             let operation = call.identity.operation();
             // An error, such as an insufficient balance, aborts the caller's transaction or subtransaction. That rolls
@@ -133,6 +133,7 @@ pub fn once<'a, E: Effect<'a>>(
             let (result, returned) = effect
                 .perform(store)
                 .inspect_err(|error| count::failed(operation, error))?;
+            // Without a result, the effect has rolled itself back, so the record is deleted and has no creation time.
             let created_at = result.map(|_| created_at);
             match result {
                 Some(result) if result != predicted => store.finish(call.identity, &result)?,

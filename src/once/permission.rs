@@ -28,9 +28,9 @@ pub fn open<'a>(
     scope: impl FnOnce() -> Vec<u8>,
 ) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
-    let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
-    if !permit.is_owner {
-        grant::permit(&permit.grants, access, scope, setting::value)?;
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
+    if !caller.is_owner {
+        grant::permit(&caller.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
         // The SQL functions that purge and erase records do not check that a Citus worker's tables are distributed, so
@@ -43,8 +43,8 @@ pub fn open<'a>(
     })
 }
 
-/// Opens the store to read something that belongs to no scope. Fails with 42501 unless the caller has a grant of
-/// `access`.
+/// Opens the store to read data that belongs to no scope, such as a contract. Fails with 42501 unless the caller has a
+/// grant of `access` for at least one scope.
 pub fn open_for_any_scope<'a>(call: &FunctionCall<'a>, access: Access) -> Result<Store<'a>> {
     let store = Store::open(call.function(), call.memory())?;
     let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
@@ -61,15 +61,15 @@ pub fn has_access(
     scope: Option<Text<'_>>,
 ) -> Result<bool> {
     let store = Store::open(call.function(), call.memory())?;
-    let permit = CallerGrants::for_current_user(store.installation(), call.memory())?;
-    Ok(permit.is_owner
-        || match scope {
-            None => grant::permits_all(&permit.grants, access),
-            Some(scope) => {
-                let scope = || scope.bytes().to_vec();
-                grant::permit(&permit.grants, access, scope, setting::value).is_ok()
-            }
-        })
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
+    if caller.is_owner {
+        return Ok(true);
+    }
+    let Some(scope) = scope else {
+        return Ok(grant::permits_all(&caller.grants, access));
+    };
+    let scope = || scope.bytes().to_vec();
+    Ok(grant::permit(&caller.grants, access, scope, setting::value).is_ok())
 }
 
 /// Whether any of the caller's grants takes its scope from a configuration parameter.

@@ -27,7 +27,7 @@ pub fn wait_until_durable(
     }
     // Close the tables before waiting. This releases the locks on their indexes, which would block REINDEX.
     store.close();
-    let limit = deadline.remaining().map(|left| left.max(MIN_WAIT));
+    let limit = deadline.remaining().map(|time| time.max(MIN_WAIT));
     if durability::wait(xmins, durability, limit) {
         return Ok(());
     }

@@ -31,6 +31,7 @@ pub enum ReservationKind {
 struct RunningEffect {
     identity: OwnedIdentity,
     created_in: SubTransactionId,
+    /// The sequence number, which orders effects and reservations by their start.
     number: u64,
 }
 
@@ -46,7 +47,7 @@ enum ReservationEvent {
 #[derive(Debug)]
 struct SubtransactionMark {
     subtransaction: SubTransactionId,
-    log: usize,
+    log_index: usize,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +64,7 @@ struct Reservations {
     log: Vec<ReservationEvent>,
     marks: Vec<SubtransactionMark>,
     /// The last sequence number assigned to an effect or reservation in this transaction.
-    opened: u64,
+    last_number: u64,
 }
 
 thread_local! {
@@ -83,7 +84,8 @@ impl Reservations {
         });
     }
 
-    fn record(&mut self, event: ReservationEvent, subtransaction: SubTransactionId) {
+    /// Appends an event to the undo log, and sets a mark if it is the subtransaction's first.
+    fn log_event(&mut self, event: ReservationEvent, subtransaction: SubTransactionId) {
         let is_marked = self
             .marks
             .last()
@@ -91,7 +93,7 @@ impl Reservations {
         if !is_marked {
             self.marks.push(SubtransactionMark {
                 subtransaction,
-                log: self.log.len(),
+                log_index: self.log.len(),
             });
         }
         self.log.push(event);
@@ -105,6 +107,7 @@ impl Reservations {
         self.open.insert(number, identity);
     }
 
+    /// Removes the open reservation with this sequence number, and returns its identity.
     fn remove(&mut self, number: u64) -> Option<OwnedIdentity> {
         let identity = self.open.remove(&number)?;
         if let Some(numbers) = self.numbers.get_mut(&identity) {
@@ -116,6 +119,7 @@ impl Reservations {
         Some(identity)
     }
 
+    /// Moves the key's latest open reservation to `finished`. Returns false if the key has no open reservation.
     fn finish(&mut self, identity: &OwnedIdentity, subtransaction: SubTransactionId) -> bool {
         let number = self
             .numbers
@@ -129,7 +133,7 @@ impl Reservations {
             return false;
         };
         *self.finished.entry(identity.clone()).or_default() += 1;
-        self.record(ReservationEvent::Finished(number, identity), subtransaction);
+        self.log_event(ReservationEvent::Finished(number, identity), subtransaction);
         true
     }
 
@@ -139,9 +143,9 @@ impl Reservations {
                 self.remove(number);
             }
             ReservationEvent::Finished(number, identity) => {
-                if let Some(times) = self.finished.get_mut(&identity) {
-                    *times -= 1;
-                    if *times == 0 {
+                if let Some(count) = self.finished.get_mut(&identity) {
+                    *count -= 1;
+                    if *count == 0 {
                         self.finished.remove(&identity);
                     }
                 }
@@ -150,6 +154,7 @@ impl Reservations {
         }
     }
 
+    /// Drops the subtransaction's running effects, and undoes its entries in the undo log.
     fn roll_back(&mut self, subtransaction: SubTransactionId) {
         self.running
             .retain(|running| running.created_in != subtransaction);
@@ -157,7 +162,7 @@ impl Reservations {
             .marks
             .pop_if(|mark| mark.subtransaction == subtransaction)
         {
-            while self.log.len() > mark.log {
+            while self.log.len() > mark.log_index {
                 if let Some(event) = self.log.pop() {
                     self.undo(event);
                 }
@@ -165,20 +170,22 @@ impl Reservations {
         }
     }
 
+    /// Passes the subtransaction's running effects and undo log entries to `parent`. If the parent already has a mark,
+    /// that earlier mark covers the entries.
     fn commit(&mut self, subtransaction: SubTransactionId, parent: SubTransactionId) {
         for running in &mut self.running {
             if running.created_in == subtransaction {
                 running.created_in = parent;
             }
         }
-        let ended = self
+        let own_mark = self
             .marks
             .pop_if(|mark| mark.subtransaction == subtransaction);
         let parent_is_marked = self
             .marks
             .last()
             .is_some_and(|mark| mark.subtransaction == parent);
-        if let Some(mark) = ended.filter(|_| !parent_is_marked) {
+        if let Some(mark) = own_mark.filter(|_| !parent_is_marked) {
             self.marks.push(SubtransactionMark {
                 subtransaction: parent,
                 ..mark
@@ -193,17 +200,17 @@ impl Reservations {
     fn check(&self) -> Result<()> {
         match self.running.len() + self.open.len() {
             0 => Ok(()),
-            open => Err(Error::unfinished(open)),
+            count => Err(Error::unfinished(count)),
         }
     }
 }
 
 /// Records that `subtransaction` has reserved a key, or has started to run the key's effect.
-pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTransactionId) {
+pub fn open(identity: OwnedIdentity, kind: ReservationKind, subtransaction: SubTransactionId) {
     RESERVATIONS.with_borrow_mut(|reservations| {
-        reservations.opened += 1;
-        let number = reservations.opened;
-        match how {
+        reservations.last_number += 1;
+        let number = reservations.last_number;
+        match kind {
             ReservationKind::Running => reservations.running.push(RunningEffect {
                 identity,
                 created_in: subtransaction,
@@ -212,7 +219,7 @@ pub fn open(identity: OwnedIdentity, how: ReservationKind, subtransaction: SubTr
             ReservationKind::Reserved => {
                 reservations.preallocate();
                 reservations.add(number, identity);
-                reservations.record(ReservationEvent::Opened(number), subtransaction);
+                reservations.log_event(ReservationEvent::Opened(number), subtransaction);
             }
         }
     });
@@ -256,9 +263,9 @@ pub fn has_finished(identity: &OwnedIdentity) -> bool {
 pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
     RESERVATIONS.with_borrow(|reservations| {
         let mut open = reservations.open.values();
-        match (open.next(), open.len()) {
-            (Some(identity), 0) => Ok(identity.clone()),
-            (first, more) => Err(usize::from(first.is_some()) + more),
+        match (open.len(), open.next()) {
+            (1, Some(identity)) => Ok(identity.clone()),
+            (count, _) => Err(count),
         }
     })
 }
@@ -300,7 +307,7 @@ pub fn clear() {
     RESERVATIONS.with_borrow_mut(|reservations| {
         // Most transactions run no effect and reserve no key, so they have nothing to reset. Replacing the whole value
         // also frees the memory of its collections.
-        if reservations.opened > 0 {
+        if reservations.last_number > 0 {
             **reservations = Reservations::default();
         }
     });

@@ -7,12 +7,12 @@ use crate::identity::{Identity, Operation};
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
-use crate::once::result::performed;
+use crate::once::result::performed_outcome;
 use crate::once::{unfinished, KeyedCall, Reservation};
 use crate::pg::call::FunctionCall;
 use crate::pg::{citus, transaction};
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};
-use crate::request::find::is_visible;
+use crate::request::find::is_record_visible;
 use crate::store::{Deadline, Wait};
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
@@ -30,11 +30,12 @@ fn abandon_request<'a>(
 ) -> Result<Datum> {
     let checked = arguments::open_request(call, scope, operation, request_key)?;
     let deadline = arguments::deadline_for(&checked.contract, wait_timeout)?;
-    let outcome = abandon(&checked, deadline)?;
+    let outcome = abandon_durably(&checked, deadline)?;
     Ok(to_datum(call, &outcome, &checked.contract))
 }
 
-fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
+/// Runs [`abandon_or_find`], and forces a synchronous commit if this transaction may have written the record.
+fn abandon_durably<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let outcome = abandon_or_find(checked, deadline)?;
     // The client relies on the result, so the record must survive a crash. A record that another transaction wrote is
     // already durable at this point; a record that this transaction wrote needs a synchronous commit.
@@ -65,17 +66,18 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     };
     // `idempotency_record` needs two steps: an insert acquires the key, and an update then stores the state and
     // `completed_at`. The other tables have no `completed_at` column, so their row is inserted as abandoned.
-    let at_once = !matches!(call.identity, Identity::Request { .. });
-    match crate::once::reserve(store, &call, || Ok(at_once.then_some(ABANDONED)), None)? {
+    let is_single_step = !matches!(call.identity, Identity::Request { .. });
+    let initial_result = || Ok(is_single_step.then_some(ABANDONED));
+    match crate::once::reserve(store, &call, initial_result, None)? {
         Reservation::Acquired { created_at, .. } => {
             let abandoned = RecordResult {
                 completed_at: Some(store.now()),
                 ..ABANDONED
             };
-            if !at_once {
+            if !is_single_step {
                 store.finish(call.identity, &abandoned)?;
             }
-            Ok(performed(abandoned, Some(created_at)))
+            Ok(performed_outcome(abandoned, Some(created_at)))
         }
         Reservation::Found(record) if record.is_unfinished() && record.attempt.is_some() => {
             // Close the store to release its index locks. `abandon::abandon` locks the table again, and the lock order
@@ -104,7 +106,7 @@ fn abandon_credit<'a>(checked: &CheckedRequest<'a>, call: &KeyedCall<'a>) -> Res
         found = store.find(call.identity)?;
     }
     match found {
-        Some(record) if is_visible(checked, &record)? => call
+        Some(record) if is_record_visible(checked, &record)? => call
             .evaluate(store, &record, Durability::Synchronous)?
             .into_result(),
         _ => Err(Error::AbandonedCredit),

@@ -3,7 +3,7 @@
 
 use crate::error::{Error, Result};
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::result::{finished, performed, stored};
+use crate::once::result::{finished_result, performed_outcome, to_stored};
 use crate::once::{count, Effect};
 use crate::pg::errors::RaisedError;
 use crate::pg::jsonb::{self, Node};
@@ -37,10 +37,11 @@ impl<'a> Effect<'a> for UserEffect<'_, 'a> {
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Outcome<'a>)> {
         Ok(match self.run(store)? {
-            EffectEnd::Final(result) => {
-                (Some(stored(self.checked, result)), performed(result, None))
-            }
-            EffectEnd::RolledBack(result) => (None, released(result)),
+            EffectEnd::Final(result) => (
+                Some(to_stored(self.checked, result)),
+                performed_outcome(result, None),
+            ),
+            EffectEnd::RolledBack(result) => (None, rolled_back_outcome(result)),
         })
     }
 }
@@ -63,11 +64,11 @@ impl<'a> UserEffect<'_, 'a> {
     /// so that its changes can be rolled back without aborting the caller's transaction.
     fn run(&self, store: &Store<'a>) -> Result<EffectEnd<'a>> {
         let contract = &self.checked.contract;
-        let complete = || {
+        let run_and_check = || {
             let (response, http_status) =
                 split_status(store.memory(), (self.run)()?, self.http_status)?;
             arguments::check_response(contract, response)?;
-            Ok(finished(
+            Ok(finished_result(
                 RecordState::Completed,
                 response,
                 http_status,
@@ -75,9 +76,9 @@ impl<'a> UserEffect<'_, 'a> {
             ))
         };
         if !contract.save_refusals && contract.transient_statuses.is_empty() {
-            return complete().map(EffectEnd::Final);
+            return run_and_check().map(EffectEnd::Final);
         }
-        let require_final = |result: RecordResult<'a>| match result.output.http_status {
+        let reject_transient = |result: RecordResult<'a>| match result.output.http_status {
             Some(http_status) if contract.is_transient(http_status) => {
                 Err(RollbackReason::Transient(result))
             }
@@ -85,13 +86,13 @@ impl<'a> UserEffect<'_, 'a> {
         };
         let ended = subtransaction::run(
             || {
-                complete()
+                run_and_check()
                     .map_err(RollbackReason::Error)
-                    .and_then(require_final)
+                    .and_then(reject_transient)
             },
             |raised| {
-                if contract.saves(&raised.sqlstate()) {
-                    require_final(refused(store.memory(), &raised, store.now()))
+                if contract.saves_refusal(&raised.sqlstate()) {
+                    reject_transient(refusal_result(store.memory(), &raised, store.now()))
                 } else {
                     raised.rethrow()
                 }
@@ -112,32 +113,32 @@ impl<'a> UserEffect<'_, 'a> {
             EffectEnd::Final(result) => {
                 count::performed(self.checked.operation, result.state);
                 count::without_key(self.checked.operation);
-                performed(result, None)
+                performed_outcome(result, None)
             }
-            EffectEnd::RolledBack(result) => released(result),
+            EffectEnd::RolledBack(result) => rolled_back_outcome(result),
         })
     }
 }
 
 /// The outcome of an effect that was rolled back: the caller gets the response, but nothing is stored.
-fn released(result: RecordResult<'_>) -> Outcome<'_> {
+fn rolled_back_outcome(result: RecordResult<'_>) -> Outcome<'_> {
     Outcome {
         state: ReportedState::Released,
         completed_at: None,
-        ..performed(result, None)
+        ..performed_outcome(result, None)
     }
 }
 
-/// Removes `$http_status` from an effect's output. Returns the response and that status, or `http_status` if the member
-/// is absent. Fails with 22023 unless the member is an integer from 100 to 599.
+/// Removes `$http_status` from an effect's output. Returns the response and that status, or `default_status` if the
+/// member is absent. Fails with 22023 unless the member is an integer from 100 to 599.
 fn split_status<'a>(
     memory: Memory<'a>,
     output: Json<'a>,
-    http_status: i32,
+    default_status: i32,
 ) -> Result<(Json<'a>, i32)> {
     let object = Node::from_json(output);
     let Some(status) = object.member(STATUS_MEMBER) else {
-        return Ok((output, http_status));
+        return Ok((output, default_status));
     };
     let status = match status {
         Node::Number(number) => number.trimmed_text().parse().ok(),
@@ -157,7 +158,7 @@ fn split_status<'a>(
 }
 
 /// Returns the HTTP status for a refusal's SQLSTATE. As in PostgREST, `PT409` gives 409.
-fn status_of(sqlstate: &str) -> i32 {
+fn refusal_status(sqlstate: &str) -> i32 {
     let status = sqlstate.strip_prefix("PT").map(str::parse);
     match status {
         Some(Ok(status)) if (100..=599).contains(&status) => status,
@@ -166,7 +167,7 @@ fn status_of(sqlstate: &str) -> i32 {
 }
 
 /// Converts an error that the effect raised into the refusal to store.
-fn refused<'a>(memory: Memory<'a>, raised: &RaisedError, now: i64) -> RecordResult<'a> {
+fn refusal_result<'a>(memory: Memory<'a>, raised: &RaisedError, now: i64) -> RecordResult<'a> {
     let sqlstate = raised.sqlstate();
     let text =
         |field: Option<std::borrow::Cow<'_, str>>| field.map(|text| memory.text(text.as_bytes()));
@@ -174,7 +175,7 @@ fn refused<'a>(memory: Memory<'a>, raised: &RaisedError, now: i64) -> RecordResu
         state: RecordState::Refused,
         output: EffectOutput {
             response: None,
-            http_status: Some(status_of(&sqlstate)),
+            http_status: Some(refusal_status(&sqlstate)),
             refusal: Some(Refusal {
                 sqlstate: memory.text(sqlstate.as_bytes()),
                 message: text(raised.message()),
@@ -202,7 +203,7 @@ mod tests {
             ("P0001", DEFAULT_REFUSAL_STATUS),
             ("23505", DEFAULT_REFUSAL_STATUS),
         ] {
-            assert_eq!(status_of(sqlstate), status, "{sqlstate}");
+            assert_eq!(refusal_status(sqlstate), status, "{sqlstate}");
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::grant::Access;
 use crate::identity::Identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::columns;
-use crate::once::result::found;
+use crate::once::result::lookup_outcome;
 use crate::once::{unfinished, visibility};
 use crate::pg::call::FunctionCall;
 use crate::pg::probe::{self, Holder};
@@ -21,6 +21,7 @@ sql_functions! {
     idempotency_current_request_0_1() = current_request;
 }
 
+/// Returns the outcome of the key's record, or no row. The caller needs `use` or `support` access to the scope.
 fn find_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -31,26 +32,28 @@ fn find_request<'a>(
         Err(Error::Scope) => {
             arguments::open_request_with(call, Access::Support, scope, operation, request_key)
         }
-        checked => checked,
+        result => result,
     }?;
     let outcome = find(&checked)?;
     let row = outcome.map(|outcome| columns(&outcome, &checked.contract));
     Ok(call.rows(row.as_ref().map(<[Value<'a>; 11]>::as_slice)))
 }
 
+/// Returns the request that this transaction is running or has reserved, or else the attempt that it last acted on, or
+/// no row. The last column is the attempt number, which is NULL for a request.
 fn current_request(call: &FunctionCall<'_>) -> Result<Datum> {
     let text = |bytes: &[u8]| Value::Text(call.memory().text(bytes));
-    let performed = unfinished::current().map(|identity| (identity, Value::Null));
-    let attempted = || {
+    let request = unfinished::current().map(|identity| (identity, Value::Null));
+    let attempt = || {
         let current = this_transaction::current();
         current.map(|(identity, number)| (identity, Value::Int(number)))
     };
-    let row = performed.or_else(attempted).map(|(identity, attempt)| {
+    let row = request.or_else(attempt).map(|(identity, number)| {
         [
             text(identity.scope()),
             text(identity.operation()),
             text(identity.request_key()),
-            attempt,
+            number,
         ]
     });
     Ok(call.rows(row.as_ref().map(<[Value<'_>; 4]>::as_slice)))
@@ -107,13 +110,14 @@ fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
             return Ok(None);
         }
     }
-    match record {
-        Some(record) => {
-            let outcome = || found(identity, &record, store.now());
-            Ok(is_visible(checked, &record)?.then(outcome))
-        }
-        None => checked.check_key_length().map(|()| None),
+    let Some(record) = record else {
+        checked.check_key_length()?;
+        return Ok(None);
+    };
+    if !is_record_visible(checked, &record)? {
+        return Ok(None);
     }
+    Ok(Some(lookup_outcome(identity, &record, store.now())))
 }
 
 /// A key's record, and the transaction that holds the key.
@@ -127,7 +131,7 @@ struct KeyStatus<'a> {
     held_since: Option<i64>,
 }
 
-/// Reads the status of a key without waiting for the transaction that holds it.
+/// Reads the status of a key without waiting for its holder. If row security hides its account, the key appears unused.
 fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let store = &checked.store;
     let identity = checked.identity()?;
@@ -141,7 +145,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let record = store.find(identity)?;
     let is_visible = match (identity, &record) {
         (Identity::Debit { account_id, .. }, _) => visibility::is_visible(store, account_id)?,
-        (_, Some(record)) => is_visible(checked, record)?,
+        (_, Some(record)) => is_record_visible(checked, record)?,
         _ => true,
     };
     Ok(if is_visible {
@@ -163,7 +167,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
 
 /// Whether the caller may see a record. A record of `consume_once` is hidden if row security hides the credited
 /// account.
-pub(super) fn is_visible(checked: &CheckedRequest<'_>, record: &Record<'_>) -> Result<bool> {
+pub(super) fn is_record_visible(checked: &CheckedRequest<'_>, record: &Record<'_>) -> Result<bool> {
     match record.request {
         StoredRequest::Credit { account_id, .. } => {
             visibility::is_visible(&checked.store, account_id)

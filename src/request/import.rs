@@ -24,7 +24,7 @@ fn idempotency_imported<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let identity = [scope, operation, request_key];
-    let columns = match prepare(call, identity, request, response, http_status) {
+    let columns = match check_and_encode(call, identity, request, response, http_status) {
         Ok((is_held, stored)) => {
             let [request, comparison, response] =
                 stored.map(|json| json.map_or(Value::Null, Value::Json));
@@ -44,7 +44,7 @@ fn idempotency_imported<'a>(
 
 /// Validates an imported record like a first call. Returns whether another transaction holds the key, and the values to
 /// store in the columns `request`, `comparison` and `response`.
-fn prepare<'a>(
+fn check_and_encode<'a>(
     call: &FunctionCall<'a>,
     [scope, operation, request_key]: [Option<Text<'a>>; 3],
     request: Option<Json<'a>>,

@@ -5,7 +5,7 @@ use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
-use crate::once::result::{self, finished, is_finished_as, performed};
+use crate::once::result::{self, finished_result, is_finished_as, performed_outcome};
 use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, KeyedCall, Reservation};
 use crate::pg::call::FunctionCall;
@@ -23,6 +23,7 @@ sql_functions! {
     idempotency_refuse_request_0_1(Text, Text, Text, Jsonb, Int) = refuse_request;
 }
 
+/// Reserves the key until `complete_request` or `refuse_request`, or replays the outcome of an earlier call.
 fn reserve_request<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -48,7 +49,7 @@ fn complete_request<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = arguments::open_request(call, scope, operation, request_key)?;
-    finish(call, &checked, Completed, response, http_status)
+    check_and_finish(call, &checked, Completed, response, http_status)
 }
 
 fn refuse_request<'a>(
@@ -60,7 +61,7 @@ fn refuse_request<'a>(
     http_status: Option<i32>,
 ) -> Result<Datum> {
     let checked = arguments::open_request(call, scope, operation, request_key)?;
-    finish(call, &checked, Refused, response, http_status)
+    check_and_finish(call, &checked, Refused, response, http_status)
 }
 
 /// Implements the overload of `complete_request` that takes no key, and completes the transaction's only open
@@ -70,21 +71,22 @@ fn complete_request_without_key<'a>(
     response: Option<Json<'a>>,
     http_status: Option<i32>,
 ) -> Result<Datum> {
-    let only = unfinished::only_reserved().map_err(|open| match open {
+    let reserved = unfinished::only_reserved().map_err(|count| match count {
         0 => Error::NoReservation,
         _ => Error::SeveralReservations,
     })?;
     let text = |bytes: &[u8]| Some(call.memory().text(bytes));
     let checked = arguments::open_request(
         call,
-        text(only.scope()),
-        text(only.operation()),
-        text(only.request_key()),
+        text(reserved.scope()),
+        text(reserved.operation()),
+        text(reserved.request_key()),
     )?;
-    finish(call, &checked, Completed, response, http_status)
+    check_and_finish(call, &checked, Completed, response, http_status)
 }
 
-fn finish<'a>(
+/// Validates the response and status, finishes the request in `state`, and returns an `idempotency_outcome` row.
+fn check_and_finish<'a>(
     call: &FunctionCall<'a>,
     checked: &CheckedRequest<'a>,
     state: RecordState,
@@ -125,6 +127,7 @@ fn reserve<'a>(
         }
     };
     match call.evaluate(store, &record, Durability::Session)? {
+        // This transaction has already reserved the key with an equal request, so it acquires the key again.
         ReplayVerdict::OwnEffect if is_reserved => Ok(Outcome::acquired(record.created_at)),
         verdict => verdict.into_result(),
     }
@@ -141,17 +144,17 @@ fn finish_request<'a>(
     let store = &checked.store;
     arguments::check_response(&checked.contract, response)?;
     arguments::require_final_status(&checked.contract, http_status, Error::transient_response)?;
-    let result = finished(state, response, http_status, store.now());
-    let stored = || result::stored(checked, result);
+    let result = finished_result(state, response, http_status, store.now());
+    let stored = || result::to_stored(checked, result);
     let identity = checked.reservation_identity()?;
-    let owned = identity.to_owned();
-    if unfinished::held_as(&owned) == Some(ReservationKind::Reserved) {
+    let owned_identity = identity.to_owned();
+    if unfinished::held_as(&owned_identity) == Some(ReservationKind::Reserved) {
         let created_at = store.transition(identity, RecordState::Pending, &stored())?;
-        unfinished::finish(&owned, transaction::subtransaction_id());
+        unfinished::finish(&owned_identity, transaction::subtransaction_id());
         count::performed(checked.operation, state);
-        return Ok(performed(result, Some(created_at)));
+        return Ok(performed_outcome(result, Some(created_at)));
     }
-    if unfinished::has_finished(&owned) {
+    if unfinished::has_finished(&owned_identity) {
         return match store.find(identity)? {
             Some(record) if is_finished_as(&record, &stored()) => Ok(Outcome::from_record(&record)),
             _ => Err(Error::FinishedDifferently),

@@ -27,6 +27,7 @@ struct Arguments<'a> {
     wait_timeout: Option<i128>,
 }
 
+/// Runs the function `effect` once per key, with `request` as its argument. A retry replays the stored outcome.
 #[allow(clippy::too_many_arguments)]
 fn run_once<'a>(
     call: &FunctionCall<'a>,
@@ -39,7 +40,7 @@ fn run_once<'a>(
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
     let effect = identity::require("effect", effect)?;
-    let arguments = Arguments {
+    let args = Arguments {
         scope,
         operation,
         request_key,
@@ -47,13 +48,14 @@ fn run_once<'a>(
         http_status,
         wait_timeout,
     };
-    run(call, &arguments, |request| {
+    run(call, &args, |request| {
         let function =
-            EffectFunction::lookup(effect, EffectSignature::Single).map_err(unsuitable)?;
+            EffectFunction::lookup(effect, EffectSignature::Single).map_err(effect_error)?;
         Ok(function.prepare(call.memory()).run(call.memory(), request))
     })
 }
 
+/// Like [`run_once`], but the effect is the SQL statement `command`.
 #[allow(clippy::too_many_arguments)]
 fn run_sql_once<'a>(
     call: &FunctionCall<'a>,
@@ -66,7 +68,7 @@ fn run_sql_once<'a>(
     wait_timeout: Option<i128>,
 ) -> Result<Datum> {
     let command = identity::require("command", command)?;
-    let arguments = Arguments {
+    let args = Arguments {
         scope,
         operation,
         request_key,
@@ -74,7 +76,7 @@ fn run_sql_once<'a>(
         http_status,
         wait_timeout,
     };
-    run(call, &arguments, |request| {
+    run(call, &args, |request| {
         commands::command(call.memory(), command.bytes(), request).map_err(command_error)
     })
 }
@@ -82,18 +84,13 @@ fn run_sql_once<'a>(
 /// Implements `run_once` and `run_sql_once`, which differ only in `run_effect`.
 fn run<'a>(
     call: &FunctionCall<'a>,
-    arguments: &Arguments<'a>,
+    args: &Arguments<'a>,
     run_effect: impl Fn(Json<'a>) -> Result<Json<'a>>,
 ) -> Result<Datum> {
-    let http_status = arguments::check_http_status(arguments.http_status)?;
-    let checked = arguments::open_request(
-        call,
-        arguments.scope,
-        arguments.operation,
-        arguments.request_key,
-    )?;
+    let http_status = arguments::check_http_status(args.http_status)?;
+    let checked = arguments::open_request(call, args.scope, args.operation, args.request_key)?;
     checked.reject_built_in()?;
-    let request = identity::require("request", arguments.request)?;
+    let request = identity::require("request", args.request)?;
     let effect = UserEffect {
         checked: &checked,
         http_status,
@@ -103,7 +100,7 @@ fn run<'a>(
         let outcome = effect.run_without_key(request)?;
         return Ok(to_datum(call, &outcome, &checked.contract));
     }
-    let deadline = arguments::deadline_for(&checked.contract, arguments.wait_timeout)?;
+    let deadline = arguments::deadline_for(&checked.contract, args.wait_timeout)?;
     let keyed_call = KeyedCall::new(&checked, checked.incoming(request), deadline)?;
     let outcome = match once(&checked.store, &keyed_call, &effect)? {
         OnceResult::Performed {
@@ -118,7 +115,7 @@ fn run<'a>(
     Ok(to_datum(call, &outcome, &checked.contract))
 }
 
-fn unsuitable(unsuitable: UnsuitableEffect) -> Error {
+fn effect_error(unsuitable: UnsuitableEffect) -> Error {
     match unsuitable {
         UnsuitableEffect::Missing => Error::NoEffect,
         UnsuitableEffect::WrongSignature => Error::UnsuitableEffect,

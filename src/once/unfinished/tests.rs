@@ -14,6 +14,7 @@ fn identity(key: &str) -> OwnedIdentity {
     .to_owned()
 }
 
+/// Opens a reservation. In these tests, subtransaction 1 is the top-level transaction.
 fn reserve(key: &str, subtransaction: SubTransactionId) {
     open(identity(key), ReservationKind::Reserved, subtransaction);
 }
@@ -113,7 +114,7 @@ fn reservations_and_running_effects_count_as_open() {
 }
 
 #[test]
-fn the_innermost_is_the_current_one() {
+fn the_current_request_is_the_latest_open_reservation_or_running_effect() {
     assert_eq!(current(), None);
     reserve("a", 1);
     open(identity("b"), ReservationKind::Running, 1);
