@@ -4,11 +4,11 @@
 use crate::identity::RecordTable;
 use crate::limits::STORED_LEASE_DAYS;
 use crate::record::state::RecordState;
-use crate::record::{json, or_null, Record, RecordResult};
+use crate::record::{as_json, as_text, or_null, Record, RecordResult};
 use crate::value::{Json, Row, Text, Value};
 
 /// The longest lease that any release has granted, in microseconds.
-const STORED_LEASE: i64 = STORED_LEASE_DAYS * 86_400_000_000;
+const MAX_LEASE_MICROS: i64 = STORED_LEASE_DAYS * 86_400_000_000;
 
 /// The `lease_until` of a released attempt: `-infinity`.
 pub const RELEASED_LEASE: i64 = i64::MIN;
@@ -39,13 +39,14 @@ pub enum Lease {
 }
 
 impl Lease {
+    /// Classifies a record's `lease_until` at the time `now`.
     pub fn at(lease_until: Option<i64>, now: i64) -> Self {
         match lease_until {
             None => Lease::Missing,
             Some(RELEASED_LEASE) => Lease::Released,
             Some(until) => match until.saturating_sub(now) {
                 ..=0 => Lease::Expired,
-                left @ 1..=STORED_LEASE => Lease::Valid(left),
+                remaining @ 1..=MAX_LEASE_MICROS => Lease::Valid(remaining),
                 // No lease is this long, so the clock was set back or the record was modified outside the extension.
                 _ => Lease::Missing,
             },
@@ -80,26 +81,23 @@ impl<'a> AttemptRecord<'a> {
     /// Decodes a row that has the columns listed in `record::request`, followed by the token, recovery point, recovery
     /// data, provider key and `xmin`. Returns `None` if the row has a different shape.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
-        let (rest, &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)]) =
-            row.split_last_chunk()?
+        let (record_columns, last_columns) = row.split_last_chunk::<5>()?;
+        let &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)] =
+            last_columns
         else {
             return None;
         };
-        let record = super::read(RecordTable::Requests, rest)?;
-        let text = |value| match value {
-            Value::Text(text) => Some(text),
-            _ => None,
-        };
+        let record = super::read(RecordTable::Requests, record_columns)?;
         Some(AttemptRecord {
             record,
             xmin: u32::try_from(xmin).ok()?,
             details: AttemptDetails {
                 number: record.attempt.map_or(0, |attempt| attempt.number),
                 lease_until: record.attempt.and_then(|attempt| attempt.lease_until),
-                token: uuid(token),
-                recovery_point: text(recovery_point),
-                recovery_data: json(recovery_data),
-                provider_key: text(provider_key),
+                token: as_uuid(token),
+                recovery_point: as_text(recovery_point),
+                recovery_data: as_json(recovery_data),
+                provider_key: as_text(provider_key),
             },
         })
     }
@@ -123,7 +121,8 @@ impl<'a> AttemptRecord<'a> {
     }
 }
 
-/// Returns the values to write to the attempt columns of `idempotency_record`.
+/// Returns the values to write to the attempt columns of `idempotency_record`. `token` is a copy of `details.token`
+/// that lives long enough for the row to borrow it.
 pub fn attempt_columns<'a>(
     details: &AttemptDetails<'a>,
     token: Option<&'a FencingToken>,
@@ -226,20 +225,17 @@ impl<'a> HistoryEntry<'a> {
             return None;
         };
         Some(HistoryEntry {
-            id: uuid(id),
+            id: as_uuid(id),
             event: AttemptEvent::from_name(event.bytes())?,
             number,
             happened_at,
-            token: uuid(token),
-            note: match note {
-                Value::Text(note) => Some(note),
-                _ => None,
-            },
+            token: as_uuid(token),
+            note: as_text(note),
         })
     }
 }
 
-fn uuid(value: Value<'_>) -> Option<FencingToken> {
+fn as_uuid(value: Value<'_>) -> Option<[u8; 16]> {
     match value {
         Value::Uuid(uuid) => Some(*uuid),
         _ => None,
@@ -262,7 +258,7 @@ mod tests {
     const TOKEN: FencingToken = [3; 16];
 
     #[test]
-    fn attempt_columns_round_trip() {
+    fn an_attempt_round_trips_and_can_be_completed() {
         let details = AttemptDetails {
             number: 2,
             lease_until: Some(50),
@@ -271,28 +267,29 @@ mod tests {
             recovery_data: Some(Json::null()),
             provider_key: Some(text("p")),
         };
-        let mut row = request_columns(RecordTable::Requests, &StoredRequest::NOTHING);
-        row.extend(result_columns(
-            RecordTable::Requests,
-            &RecordResult::PENDING,
-        ));
+        let table = RecordTable::Requests;
+        let mut row = request_columns(table, &StoredRequest::NOTHING);
+        row.extend(result_columns(table, &RecordResult::PENDING));
         row.extend(attempt_columns(&details, Some(&TOKEN)));
+        // A lookup returns `created_at` before the last four attempt columns, and `xmin` after them.
         row.insert(row.len() - 4, Value::Timestamp(7));
         row.push(Value::Bigint(u32::MAX.into()));
         let found = AttemptRecord::read(&row).expect("an attempt");
         assert_eq!((found.details, found.xmin), (details, u32::MAX));
-        let ended = AttemptDetails {
+        let without_lease = AttemptDetails {
             lease_until: None,
             ..details
         };
         let mut result = RecordResult::COMPLETED;
-        (result.output.http_status, result.completed_at) = (Some(201), Some(9));
-        let changed = found.with(&result, &ended);
+        result.output.http_status = Some(201);
+        result.completed_at = Some(9);
+        let changed = found.with(&result, &without_lease);
         assert_eq!(changed.record.output, result.output);
         assert_eq!(changed.record.completed_at, Some(9));
         assert_eq!(changed.record.attempt.map(|a| a.lease_until), Some(None));
         assert!(found.record.is_unfinished() && !changed.record.is_unfinished());
-        assert_eq!((changed.details, changed.record.created_at), (ended, 7));
+        assert_eq!(changed.details, without_lease);
+        assert_eq!(changed.record.created_at, 7);
     }
 
     #[test]

@@ -14,13 +14,13 @@ use core::cell::OnceCell;
 /// A stored request prepared for comparison. Its rules are parsed once, however many requests it is compared with.
 pub struct StoredComparison<'r, 'a> {
     request: &'r StoredRequest<'a>,
-    ready: OnceCell<RecordedRequest<'a>>,
+    parsed: OnceCell<RecordedRequest<'a>>,
 }
 
 /// Whether a comparison only detects a mismatch, or also collects the differing paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Report {
-    Verdict,
+    MismatchOnly,
     Paths,
 }
 
@@ -28,7 +28,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
     pub fn new(request: &'r StoredRequest<'a>) -> Self {
         StoredComparison {
             request,
-            ready: OnceCell::new(),
+            parsed: OnceCell::new(),
         }
     }
 
@@ -42,9 +42,10 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
     /// Whether `incoming` differs from the stored request. The running time depends on the size of `incoming`, not on
     /// the size of the stored request. Fails like [`Self::mismatch`].
     pub fn differs_from(&self, incoming: &IncomingRequest<'a>) -> Result<bool> {
-        Ok(self.compare(incoming, Report::Verdict)?.is_some())
+        Ok(self.compare(incoming, Report::MismatchOnly)?.is_some())
     }
 
+    /// Returns `None` if `incoming` matches the stored request, and otherwise the differences, which can be empty.
     fn compare(
         &self,
         incoming: &IncomingRequest<'a>,
@@ -62,7 +63,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     request: stored,
                     comparison,
                 },
-            ) => self.bodies(
+            ) => self.bodies_mismatch(
                 (stored, comparison),
                 *request,
                 identity,
@@ -76,26 +77,26 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     message,
                 },
                 StoredRequest::Credit {
-                    account_id: kept_account,
-                    amount: kept_amount,
-                    message: kept_message,
+                    account_id: stored_account,
+                    amount: stored_amount,
+                    message: stored_message,
                 },
             ) => {
-                if kept_account != account_id {
+                if stored_account != account_id {
                     // The credit belongs to another account, so do not reveal whether its amount or content differs.
                     return Ok(Some(vec![Difference::column("account_id")]));
                 }
-                let mut found = Vec::new();
+                let mut differences = Vec::new();
                 // `amount` is NULL in a row that the application inserted into `processed_message` directly. For such a
                 // row, only the account is compared.
-                if let Some(kept_amount) = kept_amount {
-                    if kept_amount != amount {
-                        found.push(Difference::column("amount"));
+                if let Some(stored_amount) = stored_amount {
+                    if stored_amount != amount {
+                        differences.push(Difference::column("amount"));
                     }
-                    found.extend(messages(kept_message, message));
+                    differences.extend(compare_messages(stored_message, message));
                 }
-                found.truncate(MAX_DIFFERENCES);
-                Ok((!found.is_empty()).then_some(found))
+                differences.truncate(MAX_DIFFERENCES);
+                Ok((!differences.is_empty()).then_some(differences))
             }
             (
                 IncomingRequest::Message {
@@ -108,7 +109,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     comparison,
                 },
             ) => match message {
-                Some(message) if stored.is_some() || comparison.is_some() => self.bodies(
+                Some(message) if stored.is_some() || comparison.is_some() => self.bodies_mismatch(
                     (stored, comparison),
                     *message,
                     identity,
@@ -116,17 +117,21 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     report,
                 ),
                 _ => {
-                    let is_same = message.is_none() && stored.is_none();
-                    let is_same = is_same && comparison.map_or(Ok(true), compares_nothing)?;
+                    // One of the two messages has no content, so they match only if the other has none either.
+                    let is_same = message.is_none()
+                        && stored.is_none()
+                        && comparison.map_or(Ok(true), compares_nothing)?;
                     Ok((!is_same).then(|| vec![Difference::column("message")]))
                 }
             },
+            // Requests of different kinds never match, and have no paths in common.
             _ => Ok(Some(vec![])),
         }
     }
 
-    /// Compares two requests, and returns `None` if they match. The record's comparison rules are parsed only once.
-    fn bodies(
+    /// Compares `incoming` with a record's request and `comparison` column. Returns `None` if they match, and otherwise
+    /// the differences that `report` asks for. The record's comparison rules are parsed only once.
+    fn bodies_mismatch(
         &self,
         (stored, comparison): (Option<Json<'a>>, Option<Json<'_>>),
         incoming: Json<'_>,
@@ -138,36 +143,38 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
             return Ok(None);
         }
         body::check_compared("request", incoming)?;
-        let ready = match self.ready.get() {
-            Some(ready) => ready,
+        let parsed = match self.parsed.get() {
+            Some(parsed) => parsed,
             None => {
-                let recorded = comparison.map_or(Ok(RecordedComparison::default()), read)?;
-                let ready = RecordedRequest::new(recorded, stored.map(Node::from_json));
-                self.ready.get_or_init(|| ready)
+                let rules =
+                    comparison.map_or(Ok(RecordedComparison::default()), read_comparison)?;
+                let parsed = RecordedRequest::new(rules, stored.map(Node::from_json));
+                self.parsed.get_or_init(|| parsed)
             }
         };
         let incoming = Node::from_json(incoming);
-        let current = contract.map(|contract| &contract.comparison);
-        if ready.matches(incoming, identity, current) {
+        let current_rules = contract.map(|contract| &contract.comparison);
+        if parsed.matches(incoming, identity, current_rules) {
             return Ok(None);
         }
         Ok(Some(match report {
-            Report::Verdict => vec![],
-            Report::Paths => ready.differences(incoming, current),
+            Report::MismatchOnly => vec![],
+            Report::Paths => parsed.differences(incoming, current_rules),
         }))
     }
 }
 
-fn read(comparison: Json<'_>) -> Result<RecordedComparison> {
+/// Parses a record's `comparison` column. Fails if it has a format that only a later version knows.
+fn read_comparison(comparison: Json<'_>) -> Result<RecordedComparison> {
     RecordedComparison::read(Node::from_json(comparison)).ok_or(Error::NewerRecord)
 }
 
 /// Whether a `comparison` column says that no request was stored, so that every request matches.
 fn compares_nothing(comparison: Json<'_>) -> Result<bool> {
-    Ok(read(comparison)?.matches_any_request())
+    Ok(read_comparison(comparison)?.matches_any_request())
 }
 
-fn messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Difference> {
+fn compare_messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Difference> {
     match (stored, incoming) {
         (None, None) => vec![],
         (Some(stored), Some(incoming)) => json::differences(

@@ -5,11 +5,12 @@
 //! of zero marks a tombstone.
 
 use crate::record::state::RecordState;
-use crate::record::{json, or_null, timestamp, EffectOutput, Record, StoredRequest};
+use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};
 use crate::value::{Row, Value};
 
-const GONE: i64 = 0;
+const TOMBSTONE_AMOUNT: i64 = 0;
 
+/// Decodes a row of `processed_message`. Returns `None` for a malformed row.
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     let &[Value::Bigint(account_id), amount, message, processed_at] = row else {
         return None;
@@ -18,9 +19,9 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         Value::Bigint(amount) => Some(amount),
         _ => None,
     };
-    let processed_at = timestamp(processed_at)?;
+    let processed_at = as_timestamp(processed_at)?;
     Some(Record {
-        state: if amount == Some(GONE) {
+        state: if amount == Some(TOMBSTONE_AMOUNT) {
             RecordState::Gone
         } else {
             RecordState::Completed
@@ -28,7 +29,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
         request: StoredRequest::Credit {
             account_id,
             amount,
-            message: json(message),
+            message: as_json(message),
         },
         output: EffectOutput::default(),
         attempt: None,
@@ -37,6 +38,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     })
 }
 
+/// Returns the values of `account_id`, `amount` and `message`, which are NULL for any request other than a credit.
 pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
     match *request {
         StoredRequest::Credit {

@@ -8,25 +8,26 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{json, timestamp, EffectOutput, Record, RecordResult, StoredRequest};
+use crate::record::{as_json, as_timestamp, EffectOutput, Record, RecordResult, StoredRequest};
 use crate::value::{Json, Row, Value};
 
 /// The HTTP status reported for a successful debit. It equals the default status of `run_once`.
 pub const DEBIT_STATUS: i32 = 200;
 
+/// Decodes a row of `request_result`, whose JSON nulls encode the state. Returns `None` for a malformed row.
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     let &[request, response, created_at] = row else {
         return None;
     };
-    let (request, response) = (json(request)?, json(response)?);
+    let (request, response) = (as_json(request)?, as_json(response)?);
     let state = match (is_null(request), is_null(response)) {
         (true, true) => RecordState::Abandoned,
         (true, false) => RecordState::Gone,
         (false, true) => RecordState::Pending,
         (false, false) => RecordState::Completed,
     };
-    let created_at = timestamp(created_at)?;
-    let completed = state == RecordState::Completed;
+    let created_at = as_timestamp(created_at)?;
+    let is_completed = state == RecordState::Completed;
     Some(Record {
         state,
         request: if is_null(request) {
@@ -38,8 +39,8 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
             }
         },
         output: EffectOutput {
-            response: completed.then_some(response),
-            http_status: completed.then_some(DEBIT_STATUS),
+            response: is_completed.then_some(response),
+            http_status: is_completed.then_some(DEBIT_STATUS),
             refusal: None,
         },
         attempt: None,
@@ -49,6 +50,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     })
 }
 
+/// Returns the value of the NOT NULL column `request`, which is JSON null if there is no request.
 pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
     let request = match request {
         StoredRequest::Body { request, .. } => *request,
@@ -57,6 +59,7 @@ pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
     vec![Value::Json(request.unwrap_or(Json::null()))]
 }
 
+/// Returns the value of the NOT NULL column `response`, which is JSON null if there is no response.
 pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
     vec![Value::Json(result.output.response.unwrap_or(Json::null()))]
 }

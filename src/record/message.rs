@@ -5,7 +5,7 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{json, or_null, timestamp, EffectOutput, Record, StoredRequest};
+use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};
 use crate::value::{Json, Row, Value};
 
 /// Decodes a row of `accepted_message`. The table has no state column: JSON null in `comparison` marks a message that
@@ -14,13 +14,13 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     let &[message, comparison, accepted_at] = row else {
         return None;
     };
-    let (message, comparison) = (json(message), json(comparison));
+    let (message, comparison) = (as_json(message), as_json(comparison));
     let state = match (message, comparison.is_some_and(is_null)) {
         (_, false) => RecordState::Completed,
         (None, true) => RecordState::Abandoned,
         (Some(_), true) => RecordState::Gone,
     };
-    let accepted_at = timestamp(accepted_at)?;
+    let accepted_at = as_timestamp(accepted_at)?;
     Some(Record {
         state,
         request: if state == RecordState::Completed {
@@ -38,6 +38,7 @@ pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     })
 }
 
+/// Returns the values of `message` and `comparison`. Any request other than a message is encoded as an abandoned ID.
 pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
     match *request {
         StoredRequest::Message {

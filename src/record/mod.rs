@@ -148,20 +148,27 @@ pub fn result_columns<'a>(table: RecordTable, result: &RecordResult<'a>) -> Row<
     }
 }
 
-fn json(value: Value<'_>) -> Option<Json<'_>> {
+fn as_json(value: Value<'_>) -> Option<Json<'_>> {
     match value {
         Value::Json(json) => Some(json),
         _ => None,
     }
 }
 
-fn timestamp(value: Value<'_>) -> Option<i64> {
+fn as_text(value: Value<'_>) -> Option<Text<'_>> {
+    match value {
+        Value::Text(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn as_timestamp(value: Value<'_>) -> Option<i64> {
     match value {
         Value::Timestamp(time) => Some(time),
         _ => None,
     }
 }
 
-fn or_null<'a, T>(value: Option<T>, make: impl FnOnce(T) -> Value<'a>) -> Value<'a> {
-    value.map_or(Value::Null, make)
+fn or_null<'a, T>(value: Option<T>, to_value: impl FnOnce(T) -> Value<'a>) -> Value<'a> {
+    value.map_or(Value::Null, to_value)
 }

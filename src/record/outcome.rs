@@ -48,10 +48,10 @@ impl<'a> Outcome<'a> {
     /// if the retention is unlimited, if no record was stored, or if the record is neither completed nor refused.
     pub fn expires_at(&self, retention: Option<i64>) -> Option<i64> {
         let is_final = matches!(self.state, ReportedState::Stored(state) if state.is_final());
-        let completed_at = self
-            .completed_at
-            .filter(|_| is_final && self.created_at.is_some())?;
-        completed_at.checked_add(retention?)
+        if !is_final || self.created_at.is_none() {
+            return None;
+        }
+        self.completed_at?.checked_add(retention?)
     }
 
     /// The outcome for a caller that holds the key and must perform the request.
@@ -89,6 +89,7 @@ impl<'a> Outcome<'a> {
     /// The outcome of a record, ignoring any lease. Use it for a record that is not pending, or that this transaction
     /// has reserved.
     pub fn from_record(record: &Record<'a>) -> Self {
+        // A visible pending record without an attempt is this transaction's own reservation.
         if record.state == RecordState::Pending && record.attempt.is_none() {
             return Outcome::acquired(record.created_at);
         }
@@ -108,7 +109,7 @@ mod tests {
     use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
     use crate::record::StoredRequest;
 
-    fn record(state: RecordState, lease_until: Option<i64>) -> Record<'static> {
+    fn attempt_record(state: RecordState, lease_until: Option<i64>) -> Record<'static> {
         Record {
             state,
             request: StoredRequest::NOTHING,
@@ -124,10 +125,10 @@ mod tests {
 
     #[test]
     fn only_a_stored_response_expires() {
-        let completed = Outcome::from_record(&record(RecordState::Completed, None));
-        assert_eq!(completed.expires_at(Some(5)), Some(14));
+        let completed = Outcome::from_record(&attempt_record(RecordState::Completed, None));
+        assert_eq!(completed.expires_at(Some(5)), Some(9 + 5));
         assert_eq!(completed.expires_at(None), None);
-        let abandoned = Outcome::from_record(&record(RecordState::Abandoned, None));
+        let abandoned = Outcome::from_record(&attempt_record(RecordState::Abandoned, None));
         assert_eq!(abandoned.expires_at(Some(5)), None);
         let not_stored = Outcome {
             created_at: None,
@@ -138,10 +139,11 @@ mod tests {
 
     #[test]
     fn a_pending_attempt_is_reported_by_its_lease() {
-        let reported = |state, lease_until| Outcome::at(&record(state, lease_until), 100).state;
+        let now = 100;
+        let reported = |state, until| Outcome::at(&attempt_record(state, until), now).state;
         for (lease_until, state) in [
-            (Some(101), ReportedState::InProgress),
-            (Some(100), ReportedState::Expired),
+            (Some(now + 1), ReportedState::InProgress),
+            (Some(now), ReportedState::Expired),
             (Some(RELEASED_LEASE), ReportedState::Released),
         ] {
             assert_eq!(reported(RecordState::Pending, lease_until), state);

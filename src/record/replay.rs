@@ -34,8 +34,8 @@ pub fn replay<'a>(
     incoming: &IncomingRequest<'a>,
     now: i64,
 ) -> ReplayVerdict<'a> {
-    let mismatch = || StoredComparison::new(&record.request).mismatch(incoming);
-    decide(record, incoming, now, mismatch)
+    let find_mismatch = || StoredComparison::new(&record.request).mismatch(incoming);
+    decide(record, incoming, now, find_mismatch)
 }
 
 /// Like [`replay`], for checking many requests against one record. `stored` must be built from that record's request. A
@@ -51,12 +51,12 @@ pub fn replay_one_of_many<'a>(
     })
 }
 
-/// Decides what a call gets for an existing record. `mismatch` compares the requests, and returns `None` if they match.
+/// Decides what a call gets for an existing record. `find_mismatch` returns `None` if the requests match.
 fn decide<'a>(
     record: &Record<'a>,
     incoming: &IncomingRequest<'a>,
     now: i64,
-    mismatch: impl FnOnce() -> Result<Option<Vec<Difference>>>,
+    find_mismatch: impl FnOnce() -> Result<Option<Vec<Difference>>>,
 ) -> ReplayVerdict<'a> {
     match (record.state, incoming) {
         // A call that passes no request, such as `abandon_request`, returns the state `abandoned` or `gone` instead of
@@ -69,7 +69,7 @@ fn decide<'a>(
         (RecordState::Gone, _) => return ReplayVerdict::Gone,
         _ => {}
     }
-    match mismatch() {
+    match find_mismatch() {
         Ok(None) => {}
         Ok(Some(differences)) => return ReplayVerdict::Mismatch(differences),
         Err(error) => return ReplayVerdict::Incomparable(error),
@@ -78,6 +78,7 @@ fn decide<'a>(
         return ReplayVerdict::Replay(Outcome::from_record(record));
     }
     match (record.state, record.attempt) {
+        // A visible pending record without an attempt is this transaction's own reservation.
         (RecordState::Pending, None) => ReplayVerdict::OwnEffect,
         (RecordState::Pending, Some(attempt))
             if matches!(Lease::at(attempt.lease_until, now), Lease::Valid(_)) =>

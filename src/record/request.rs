@@ -12,53 +12,52 @@ use crate::pg::memory::Memory;
 use crate::record::attempt::AttemptSummary;
 use crate::record::state::RecordState;
 use crate::record::{
-    json, or_null, timestamp, EffectOutput, Record, RecordResult, Refusal, StoredRequest,
+    as_json, as_text, as_timestamp, or_null, EffectOutput, Record, RecordResult, Refusal,
+    StoredRequest,
 };
 use crate::value::{Json, Row, Text, Value};
 use std::rc::Rc;
 
+/// Decodes a row of `idempotency_record`. Returns `None` for a malformed row or an unknown state.
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     let &[request, comparison, Value::Text(state), response, http_status, sqlstate, message, detail, hint, completed_at, attempt, lease_until, created_at] =
         row
     else {
         return None;
     };
-    let text = |value| match value {
-        Value::Text(text) => Some(text),
-        _ => None,
-    };
-    let int = |value| match value {
+    let as_int = |value| match value {
         Value::Int(number) => Some(number),
         _ => None,
     };
     Some(Record {
         state: RecordState::from_name(state.bytes())?,
         request: StoredRequest::Body {
-            request: json(request),
-            comparison: json(comparison),
+            request: as_json(request),
+            comparison: as_json(comparison),
         },
         output: EffectOutput {
-            response: json(response),
-            http_status: int(http_status),
-            refusal: text(sqlstate).map(|sqlstate| Refusal {
+            response: as_json(response),
+            http_status: as_int(http_status),
+            refusal: as_text(sqlstate).map(|sqlstate| Refusal {
                 sqlstate,
-                message: text(message),
-                detail: text(detail),
-                hint: text(hint),
+                message: as_text(message),
+                detail: as_text(detail),
+                hint: as_text(hint),
             }),
         },
-        attempt: match (int(attempt), timestamp(lease_until)) {
+        attempt: match (as_int(attempt), as_timestamp(lease_until)) {
             (None, None) => None,
             (number, lease_until) => Some(AttemptSummary {
                 number: number.unwrap_or(0),
                 lease_until,
             }),
         },
-        created_at: timestamp(created_at)?,
-        completed_at: timestamp(completed_at),
+        created_at: as_timestamp(created_at)?,
+        completed_at: as_timestamp(completed_at),
     })
 }
 
+/// Returns the values of `request` and `comparison`. This table stores no credits or messages, so those yield NULLs.
 pub fn request_columns<'a>(request: &StoredRequest<'a>) -> Row<'a> {
     match *request {
         StoredRequest::Body {
@@ -78,17 +77,17 @@ pub fn result_columns<'a>(result: &RecordResult<'a>) -> Row<'a> {
         http_status,
         refusal,
     } = result.output;
-    let text = |of: fn(&Refusal<'a>) -> Option<Text<'a>>| {
-        or_null(refusal.as_ref().and_then(of), Value::Text)
+    let refusal_field = |field: fn(&Refusal<'a>) -> Option<Text<'a>>| {
+        or_null(refusal.as_ref().and_then(field), Value::Text)
     };
     vec![
         Value::Text(result.state.name()),
         or_null(response, Value::Json),
         or_null(http_status, Value::Int),
-        text(|refusal| Some(refusal.sqlstate)),
-        text(|refusal| refusal.message),
-        text(|refusal| refusal.detail),
-        text(|refusal| refusal.hint),
+        refusal_field(|refusal| Some(refusal.sqlstate)),
+        refusal_field(|refusal| refusal.message),
+        refusal_field(|refusal| refusal.detail),
+        refusal_field(|refusal| refusal.hint),
         or_null(result.completed_at, Value::Timestamp),
     ]
 }
@@ -176,17 +175,17 @@ fn stored_body<'a>(
 ) -> (Option<Json<'a>>, Option<Json<'a>>) {
     match contract {
         Some(contract) if !contract.stores_requests_plainly() => {
-            let keep = contract.keep_request;
-            let request = match keep {
+            let mode = contract.keep_request;
+            let request = match mode {
                 StorageMode::Whole => Some(body),
                 StorageMode::Redacted => {
-                    Some(redacted(memory, body, &contract.redacted_request_paths))
+                    Some(redact(memory, body, &contract.redacted_request_paths))
                 }
                 StorageMode::Digest | StorageMode::Nothing => None,
             };
             let comparison = contract
                 .comparison
-                .to_column(keep, Node::from_json(body), identity);
+                .to_column(mode, Node::from_json(body), identity);
             (
                 request,
                 comparison.map(|column| jsonb::copy(memory, &column)),
@@ -206,11 +205,7 @@ pub fn stored_response<'a>(
 ) -> Option<Json<'a>> {
     match contract.keep_response {
         StorageMode::Whole => Some(response),
-        StorageMode::Redacted => Some(redacted(
-            memory,
-            response,
-            &contract.redacted_response_paths,
-        )),
+        StorageMode::Redacted => Some(redact(memory, response, &contract.redacted_response_paths)),
         StorageMode::Digest => {
             let sha256 = digest::compute(View::new(Node::from_json(response)), identity);
             Some(jsonb::copy(memory, &serialize(&StoredDigest { sha256 })))
@@ -219,7 +214,7 @@ pub fn stored_response<'a>(
     }
 }
 
-fn redacted<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
+fn redact<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
     let view = View::redacted(Node::from_json(body), paths);
     jsonb::build(memory, |writer| view.write(writer))
 }
@@ -240,18 +235,15 @@ pub fn stored_refusal<'a>(
         };
     }
     let max_bytes = contract.max_response_bytes;
-    let whole = [refusal.message, refusal.detail, refusal.hint];
-    let bytes = whole.map(|text| text.map_or(b"".as_slice(), Text::bytes));
-    let mut stored = whole;
-    for (text, cut) in stored
-        .iter_mut()
-        .zip(storage::truncate_texts(bytes, max_bytes))
-    {
-        if let Some(cut) = cut {
-            *text = Some(memory.text(cut.as_bytes()));
+    let mut texts = [refusal.message, refusal.detail, refusal.hint];
+    let bytes = texts.map(|text| text.map_or(b"".as_slice(), Text::bytes));
+    let truncations = storage::truncate_texts(bytes, max_bytes);
+    for (text, truncated) in texts.iter_mut().zip(truncations) {
+        if let Some(truncated) = truncated {
+            *text = Some(memory.text(truncated.as_bytes()));
         }
     }
-    let [message, detail, hint] = stored;
+    let [message, detail, hint] = texts;
     Refusal {
         message,
         detail,
@@ -286,7 +278,7 @@ mod tests {
 
     #[pg_test]
     fn the_contract_limits_the_stored_refusal() {
-        let stored = |keep_response, content: &str| {
+        let stored_lengths = |keep_response, content: &str| {
             let contract = Contract {
                 keep_response,
                 max_response_bytes: 1,
@@ -303,10 +295,10 @@ mod tests {
             [stored.message, stored.detail, stored.hint]
                 .map(|text| text.map(|text| text.bytes().len()))
         };
-        assert_eq!(stored(StorageMode::Whole, "no"), [Some(2); 3]);
-        assert_eq!(stored(StorageMode::Digest, "no"), [None; 3]);
+        assert_eq!(stored_lengths(StorageMode::Whole, "no"), [Some(2); 3]);
+        assert_eq!(stored_lengths(StorageMode::Digest, "no"), [None; 3]);
         let long = "no".repeat(1 << 14);
-        let cut = stored(StorageMode::Whole, &long);
-        assert!(cut.iter().flatten().all(|&bytes| bytes < long.len()));
+        let lengths = stored_lengths(StorageMode::Whole, &long);
+        assert!(lengths.iter().flatten().all(|&bytes| bytes < long.len()));
     }
 }

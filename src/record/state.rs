@@ -49,8 +49,8 @@ impl RecordState {
         matches!(self, RecordState::Completed | RecordState::Refused)
     }
 
-    /// Whether the transition from this state to `next` is allowed. A finished record can only become a tombstone.
-    /// The purge of attempts that nobody reconciles is exempt.
+    /// Whether the transition from this state to `next` is allowed. A finished record can only become a tombstone. The
+    /// purge of unfinished attempts does not follow these rules.
     pub fn may_become(self, next: RecordState) -> bool {
         match self {
             // Pending to pending is a takeover, release or renewal of an attempt. Pending to abandoned is

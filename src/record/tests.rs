@@ -21,16 +21,17 @@ mod tests {
     use pgrx::prelude::*;
     use std::rc::Rc;
 
+    /// The JSON number that the tests store as a request.
     const NUMBER: i64 = 1;
 
-    fn body(request: Option<Json<'static>>) -> StoredRequest<'static> {
+    fn stored_body(request: Option<Json<'static>>) -> StoredRequest<'static> {
         StoredRequest::Body {
             request,
             comparison: None,
         }
     }
 
-    fn result(state: RecordState, response: Option<Json<'static>>) -> RecordResult<'static> {
+    fn new_result(state: RecordState, response: Option<Json<'static>>) -> RecordResult<'static> {
         RecordResult {
             state,
             output: EffectOutput {
@@ -43,19 +44,19 @@ mod tests {
     }
 
     /// Encodes a request and result as a row of `table`, and decodes the row again.
-    fn stored(
+    fn round_trip(
         table: RecordTable,
         request: &StoredRequest<'static>,
         result: &RecordResult<'static>,
     ) -> Record<'static> {
-        let attempt = match table {
+        let attempt_columns = match table {
             RecordTable::Requests => vec![Value::Null; 2],
             _ => vec![],
         };
         let row = [
             request_columns(table, request),
             result_columns(table, result),
-            attempt,
+            attempt_columns,
             vec![Value::Timestamp(7)],
         ]
         .concat();
@@ -64,66 +65,74 @@ mod tests {
 
     #[pg_test]
     fn every_state_is_read_as_it_was_written() {
-        let request = body(Some(json_number(NUMBER)));
+        let request = stored_body(Some(json_number(NUMBER)));
         for state in RecordState::ALL {
-            let record = stored(RecordTable::Requests, &request, &result(state, None));
+            let record = round_trip(RecordTable::Requests, &request, &new_result(state, None));
             assert_eq!(record.state, state);
             assert_eq!(record.request, request);
             assert_eq!(record.completed_at, Some(9));
         }
         let response = Some(json_number(NUMBER));
-        let completed = result(RecordState::Completed, response);
-        let record = stored(RecordTable::Requests, &request, &completed);
+        let completed = new_result(RecordState::Completed, response);
+        let record = round_trip(RecordTable::Requests, &request, &completed);
         assert_eq!(record.output, completed.output);
-        let record = stored(RecordTable::Debits, &request, &completed);
+        let record = round_trip(RecordTable::Debits, &request, &completed);
         assert_eq!(
             (record.output.response, record.completed_at),
             (response, Some(7))
         );
-        let debit = |request, response| {
+        let no_request = StoredRequest::NOTHING;
+        let debit_state = |request, response| {
             let state = RecordState::Completed;
-            stored(RecordTable::Debits, request, &result(state, response)).state
+            round_trip(RecordTable::Debits, request, &new_result(state, response)).state
         };
-        assert_eq!(debit(&request, response), RecordState::Completed);
-        assert_eq!(debit(&request, None), RecordState::Pending);
-        assert_eq!(debit(&StoredRequest::NOTHING, None), RecordState::Abandoned);
-        assert_eq!(debit(&StoredRequest::NOTHING, response), RecordState::Gone);
-        let message = |amount| {
+        assert_eq!(debit_state(&request, response), RecordState::Completed);
+        assert_eq!(debit_state(&request, None), RecordState::Pending);
+        assert_eq!(debit_state(&no_request, None), RecordState::Abandoned);
+        assert_eq!(debit_state(&no_request, response), RecordState::Gone);
+    }
+
+    #[pg_test]
+    fn a_credit_is_completed_unless_its_amount_is_zero() {
+        let state = |amount| {
             let request = StoredRequest::Credit {
                 account_id: 1,
                 amount,
                 message: None,
             };
-            stored(RecordTable::Credits, &request, &RecordResult::PENDING).state
+            round_trip(RecordTable::Credits, &request, &RecordResult::PENDING).state
         };
-        assert_eq!(message(Some(5)), RecordState::Completed);
-        assert_eq!(
-            message(None),
-            RecordState::Completed,
-            "an application's own row"
-        );
-        assert_eq!(message(Some(0)), RecordState::Gone);
-        let accepted = |request: &StoredRequest<'static>| {
-            let record = stored(RecordTable::Messages, request, &RecordResult::COMPLETED);
+        assert_eq!(state(Some(5)), RecordState::Completed);
+        // Only a row that the application has inserted has no amount.
+        assert_eq!(state(None), RecordState::Completed);
+        assert_eq!(state(Some(0)), RecordState::Gone);
+    }
+
+    #[pg_test]
+    fn a_message_is_read_as_completed_abandoned_or_gone() {
+        let content = Some(json_number(NUMBER));
+        let read_back = |request: &StoredRequest<'static>| {
+            let record = round_trip(RecordTable::Messages, request, &RecordResult::COMPLETED);
             (record.state, record.request)
         };
-        for message in [None, response, Some(Json::null())] {
-            for comparison in [None, response] {
+        for message in [None, content, Some(Json::null())] {
+            for comparison in [None, content] {
                 let request = StoredRequest::Message {
                     message,
                     comparison,
                 };
-                assert_eq!(accepted(&request), (RecordState::Completed, request));
+                assert_eq!(read_back(&request), (RecordState::Completed, request));
             }
         }
         let abandoned = (RecordState::Abandoned, StoredRequest::NOTHING);
-        assert_eq!(accepted(&StoredRequest::NOTHING), abandoned);
+        assert_eq!(read_back(&StoredRequest::NOTHING), abandoned);
         assert_eq!(RecordResult::COMPLETED.state, RecordState::Completed);
         let gone = StoredRequest::Message {
             message: Some(Json::null()),
             comparison: Some(Json::null()),
         };
-        assert_eq!(accepted(&gone), (RecordState::Gone, StoredRequest::NOTHING));
+        let tombstone = (RecordState::Gone, StoredRequest::NOTHING);
+        assert_eq!(read_back(&gone), tombstone);
     }
 
     #[pg_test]
@@ -141,7 +150,7 @@ mod tests {
             },
             ..result(RecordState::Refused, None)
         };
-        let record = stored(RecordTable::Requests, &body(None), &refused);
+        let record = round_trip(RecordTable::Requests, &stored_body(None), &refused);
         assert_eq!(record.output.refusal, Some(refusal));
     }
 
@@ -183,10 +192,10 @@ mod tests {
         }
     }
 
-    fn record(state: RecordState, attempt: Option<AttemptSummary>) -> Record<'static> {
+    fn new_record(state: RecordState, attempt: Option<AttemptSummary>) -> Record<'static> {
         Record {
             state,
-            request: body(Some(json_number(NUMBER))),
+            request: stored_body(Some(json_number(NUMBER))),
             output: EffectOutput::default(),
             attempt,
             created_at: 7,
@@ -194,7 +203,7 @@ mod tests {
         }
     }
 
-    fn incoming(number: i64) -> IncomingRequest<'static> {
+    fn incoming_body(number: i64) -> IncomingRequest<'static> {
         IncomingRequest::Body {
             request: json_number(number),
             identity: [b"s", b"o:v1", b"k"],
@@ -205,14 +214,14 @@ mod tests {
     #[pg_test]
     fn a_finished_record_is_replayed() {
         for state in [RecordState::Completed, RecordState::Refused] {
-            let record = record(state, None);
-            let ReplayVerdict::Replay(outcome) = replay(&record, &incoming(NUMBER), 0) else {
+            let record = new_record(state, None);
+            let ReplayVerdict::Replay(outcome) = replay(&record, &incoming_body(NUMBER), 0) else {
                 panic!("not replayed");
             };
             assert!(outcome.replayed);
             assert_eq!(outcome.state, ReportedState::Stored(state));
-            let asked = replay(&record, &IncomingRequest::Nothing, 0);
-            assert_eq!(asked, ReplayVerdict::Replay(outcome));
+            let without_request = replay(&record, &IncomingRequest::Nothing, 0);
+            assert_eq!(without_request, ReplayVerdict::Replay(outcome));
         }
     }
 
@@ -222,20 +231,13 @@ mod tests {
             (RecordState::Abandoned, Error::Abandoned),
             (RecordState::Gone, Error::Gone),
         ] {
-            let record = record(state, None);
-            for number in [NUMBER, 2] {
-                let verdict = replay(&record, &incoming(number), 0);
-                assert_eq!(verdict.into_result(), Err(error_like(&error)));
+            let record = new_record(state, None);
+            for number in [NUMBER, NUMBER + 1] {
+                let verdict = replay(&record, &incoming_body(number), 0);
+                assert_eq!(verdict.into_result().as_ref(), Err(&error));
             }
-            let asked = replay(&record, &IncomingRequest::Nothing, 0);
-            assert!(matches!(asked, ReplayVerdict::Replay(_)));
-        }
-    }
-
-    fn error_like(error: &Error) -> Error {
-        match error {
-            Error::Abandoned => Error::Abandoned,
-            _ => Error::Gone,
+            let without_request = replay(&record, &IncomingRequest::Nothing, 0);
+            assert!(matches!(without_request, ReplayVerdict::Replay(_)));
         }
     }
 
@@ -247,25 +249,27 @@ mod tests {
                 lease_until,
             })
         };
-        let verdict = |state, attempt| replay(&record(state, attempt), &incoming(NUMBER), 100);
+        let now = 100;
+        let verdict =
+            |state, attempt| replay(&new_record(state, attempt), &incoming_body(NUMBER), now);
         assert_eq!(
             verdict(RecordState::Pending, None),
             ReplayVerdict::OwnEffect
         );
-        let live = verdict(RecordState::Pending, attempt(Some(101)));
+        let live = verdict(RecordState::Pending, attempt(Some(now + 1)));
         assert_eq!(live, ReplayVerdict::InProgress);
-        for lease_until in [Some(100), None] {
+        for lease_until in [Some(now), None] {
             let expired = verdict(RecordState::Pending, attempt(lease_until));
             assert_eq!(expired, ReplayVerdict::Unsettled, "{lease_until:?}");
         }
         let released = verdict(RecordState::Pending, attempt(Some(RELEASED_LEASE)));
         assert_eq!(released, ReplayVerdict::Unsettled);
-        let unknown = verdict(RecordState::Unknown, attempt(Some(101)));
+        let unknown = verdict(RecordState::Unknown, attempt(Some(now + 1)));
         assert_eq!(unknown, ReplayVerdict::Unsettled);
     }
 
     #[pg_test]
-    fn a_message_is_compared_by_column_and_by_path() {
+    fn a_credit_is_compared_by_account_amount_and_message() {
         let stored = |amount, message| StoredRequest::Credit {
             account_id: 1,
             amount,
@@ -279,19 +283,16 @@ mod tests {
         let differs = |incoming: IncomingRequest<'static>, stored: &StoredRequest<'static>| {
             StoredComparison::new(stored).mismatch(&incoming) != Ok(None)
         };
-        let whole = stored(Some(5), Some(json_number(1)));
-        assert!(!differs(incoming(1, 5, Some(json_number(1))), &whole));
-        assert!(differs(incoming(2, 5, Some(json_number(1))), &whole));
-        assert!(differs(incoming(1, 6, Some(json_number(1))), &whole));
-        assert!(differs(incoming(1, 5, None), &whole));
+        let credit = stored(Some(5), Some(json_number(1)));
+        assert!(!differs(incoming(1, 5, Some(json_number(1))), &credit));
+        assert!(differs(incoming(2, 5, Some(json_number(1))), &credit));
+        assert!(differs(incoming(1, 6, Some(json_number(1))), &credit));
+        assert!(differs(incoming(1, 5, None), &credit));
         assert!(!differs(incoming(1, 5, None), &stored(Some(5), None)));
-        let own = stored(None, None);
-        assert!(!differs(incoming(1, 6, Some(json_number(1))), &own));
-        assert!(differs(incoming(2, 6, None), &own));
-        assert!(
-            differs(incoming(1, 5, None), &body(None)),
-            "another table's"
-        );
+        let no_amount = stored(None, None);
+        assert!(!differs(incoming(1, 6, Some(json_number(1))), &no_amount));
+        assert!(differs(incoming(2, 6, None), &no_amount));
+        assert!(differs(incoming(1, 5, None), &stored_body(None)));
     }
 
     #[pg_test]
@@ -311,18 +312,18 @@ mod tests {
             assert_eq!(stored.differs_from(&incoming), Ok(differs));
             differs
         };
-        let one = Some(json_number(1));
-        assert!(!differs(one, &stored(one)));
+        let content = Some(json_number(1));
+        assert!(!differs(content, &stored(content)));
         assert!(!differs(None, &stored(None)));
-        assert!(differs(one, &stored(None)));
-        assert!(differs(None, &stored(one)));
+        assert!(differs(content, &stored(None)));
+        assert!(differs(None, &stored(content)));
         assert!(differs(None, &stored(Some(Json::null()))));
-        let lacking = StoredComparison::new(&stored(None)).mismatch(&IncomingRequest::Message {
+        let mismatch = StoredComparison::new(&stored(None)).mismatch(&IncomingRequest::Message {
             message: Some(Json::null()),
             identity: [b"s", b"accept:v1", b"m"],
             contract: Rc::default(),
         });
-        assert_eq!(lacking, Ok(Some(vec![Difference::column("message")])));
-        assert!(differs(one, &body(one)), "another table's");
+        assert_eq!(mismatch, Ok(Some(vec![Difference::column("message")])));
+        assert!(differs(content, &stored_body(content)));
     }
 }

@@ -13,9 +13,9 @@ thread_local! {
     static LAST: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Records the access path of the current call.
-pub(super) fn set_last(is_direct: bool) {
-    LAST.set(Some(if is_direct { "direct" } else { "spi" }));
+/// Records the access path of the current call, which is "direct" or "spi".
+pub(super) fn set_last(name: &'static str) {
+    LAST.set(Some(name));
 }
 
 /// The access path of this session's last call.
@@ -37,23 +37,22 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let row_security = store
         .row_security_applies()
         .then_some("row security on account applies to the caller");
-    let path = |table, state: &TableState, records: RecordTable| {
-        let is_of_account = layout::lookup(records).account_key.is_some();
-        let altered = match state {
+    let path = |table, state: &TableState, record_table: RecordTable| {
+        let references_account = layout::lookup(record_table).references_account();
+        let table_obstacle = match state {
             TableState::AsInstalled(_) => None,
-            TableState::Extended(what) | TableState::Altered(what) => Some(what.clone()),
+            TableState::Extended(change) | TableState::Altered(change) => Some(change.clone()),
         };
-        let general = eligibility::obstacle(records).or(row_security.filter(|_| is_of_account));
+        let row_security = row_security.filter(|_| references_account);
+        let session_obstacle = eligibility::obstacle(record_table).or(row_security);
         AccessPath {
             table,
-            obstacle: general.map(str::to_owned).or(altered),
+            obstacle: session_obstacle.map(str::to_owned).or(table_obstacle),
         }
     };
-    let mut paths = vec![path(
-        ACCOUNT,
-        states.account(installation)?,
-        RecordTable::Debits,
-    )];
+    // `account` has the same session obstacles as the debits, which update it.
+    let account = states.account(installation)?;
+    let mut paths = vec![path(ACCOUNT, account, RecordTable::Debits)];
     for layout in LAYOUTS {
         let state = states.record(installation, layout.table)?;
         paths.push(path(layout.name, state, layout.table));
@@ -61,13 +60,13 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     Ok(paths)
 }
 
-/// Describes each table's differences from its installed definition.
+/// Returns the table's name and a description for each difference between a table and its installed definition.
 pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     let installation = store.installation();
     let mut tables = vec![(installation.account()?, None, layout::account_objects())];
     for layout in LAYOUTS {
         let relation = installation.record_table(layout.table)?;
-        tables.push((relation, layout.account_key, layout::record_objects(layout)));
+        tables.push((relation, layout.foreign_key, layout::record_objects(layout)));
     }
     for (relation, table) in [
         (installation.positions()?, &POSITIONS),
@@ -75,10 +74,10 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     ] {
         tables.push((relation, None, layout::auxiliary_objects(table)));
     }
-    let changes = |(relation, own_key, installed): &(TableRef, _, Vec<_>)| {
-        let changes = eligibility::changes(*relation, *own_key, installed);
+    let table_changes = |(relation, foreign_key, installed): &(TableRef, _, Vec<_>)| {
+        let changes = eligibility::changes(*relation, *foreign_key, installed);
         let name = relation.name;
-        changes.into_iter().map(move |what| (name, what))
+        changes.into_iter().map(move |change| (name, change))
     };
-    Ok(tables.iter().flat_map(changes).collect())
+    Ok(tables.iter().flat_map(table_changes).collect())
 }

@@ -33,11 +33,10 @@ impl Store<'_> {
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// Reads the balance for [`Store::predict`] when the call uses SQL, and above READ COMMITTED.
-    /// Returns `None` if the record table or `account`
-    /// was altered, because an added trigger, constraint or index would see the predicted response, which can be wrong.
-    /// The read itself can use direct access, because the final response comes from the balance that the UPDATE
-    /// returns.
+    /// Reads the balance for [`Store::predict`] when the call uses SQL, and above READ COMMITTED. Returns `None` if the
+    /// record table or `account` was altered, because an added trigger, constraint or index would see the predicted
+    /// response, which can be wrong. The read itself can use direct access, because the final response comes from the
+    /// balance that the UPDATE returns.
     fn balance_for_prediction(&self, table: RecordTable, account_id: i64) -> Result<Option<i64>> {
         let installation = self.installation();
         let account = installation.account()?.oid;
@@ -49,7 +48,7 @@ impl Store<'_> {
         }
         match self.heap.peek_balance(account_id)? {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.read_account(Action::Balance, account_id),
+            Direct::Declined => self.select_balance(Action::Balance, account_id),
         }
     }
 
@@ -57,7 +56,7 @@ impl Store<'_> {
     pub fn balance(&self, account_id: i64) -> Result<Option<i64>> {
         match self.heap.balance(account_id) {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.read_account(Action::Balance, account_id),
+            Direct::Declined => self.select_balance(Action::Balance, account_id),
         }
     }
 
@@ -75,13 +74,13 @@ impl Store<'_> {
         }
     }
 
-    /// Does what the foreign key's trigger does for a new record in `table`: locks the account `FOR KEY SHARE`, or fails
-    /// with 23503 if it does not exist.
+    /// Does what the foreign key's trigger does for a new record in `table`: locks the account `FOR KEY SHARE`, or
+    /// fails with 23503 if it does not exist.
     pub(super) fn check_foreign_key(&self, table: RecordTable, account_id: i64) -> Result<()> {
         let exists = match self.heap.lock_account_key(account_id)? {
             Direct::Done(exists) => exists,
             Direct::Declined => self
-                .read_account(Action::LockAccountKey, account_id)?
+                .select_balance(Action::LockAccountKey, account_id)?
                 .is_some(),
         };
         if !exists {
@@ -94,7 +93,7 @@ impl Store<'_> {
     /// It imitates a foreign key violation.
     pub fn account_not_found(&self, table: RecordTable, account_id: i64) -> Error {
         let layout = layout::lookup(table);
-        let (table, constraint) = (layout.name, layout.account_key.unwrap_or_default());
+        let (table, constraint) = (layout.name, layout.foreign_key.unwrap_or_default());
         let message = format!(
             "insert or update on table \"{table}\" violates foreign key constraint \"{constraint}\""
         );
@@ -109,9 +108,9 @@ impl Store<'_> {
 
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // Direct access to `account` is possible only if the table has no row security. Above READ COMMITTED, the answer
-        // must be cached at the same point of the call as with SQL.
-        let is_ruled_out = transaction::is_read_committed() && self.heap.has_account();
-        !is_ruled_out && self.has_row_security()
+        // Direct access to `account` proves that it has no row security, so skip the lookup. Above READ COMMITTED, do
+        // not skip it, because its result must be cached at the same point of the call as with SQL.
+        let skips_lookup = transaction::is_read_committed() && self.heap.accesses_account();
+        !skips_lookup && self.has_row_security()
     }
 }

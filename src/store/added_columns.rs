@@ -10,8 +10,8 @@ thread_local! {
     static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Warns about the first added column of `account` or a table of keys, once per session. `find_table` returns the OID
-/// for the name of one of the extension's tables, or `None` to skip that table.
+/// Warns, once per session, about the first column that was added to `account`, the attempt history, the positions or a
+/// record table. `find_table` returns the OID for a table's name, or `None` to skip that table.
 pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
     if HAS_WARNED.get() {
         return;
@@ -22,16 +22,12 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
         (HISTORY.name, layout::auxiliary_objects(&HISTORY)),
         (POSITIONS.name, layout::auxiliary_objects(&POSITIONS)),
     ];
-    let added = others
-        .into_iter()
-        .chain(records)
-        .find_map(|(table, objects)| {
-            let is_added = |name: &String| objects.iter().all(|object| object.name != *name);
-            let column = extension::column_names(find_table(table)?)
-                .into_iter()
-                .find(is_added)?;
-            Some((table, column))
-        });
+    let mut tables = others.into_iter().chain(records);
+    let added = tables.find_map(|(table, installed)| {
+        let is_added = |name: &String| installed.iter().all(|object| object.name != *name);
+        let columns = extension::column_names(find_table(table)?);
+        Some((table, columns.into_iter().find(is_added)?))
+    });
     if let Some((table, column)) = added {
         HAS_WARNED.set(true);
         errors::warning_with_hint(

@@ -11,7 +11,7 @@ use crate::store::{access_path, Deadline, NewRecord, Store, Wait};
 #[derive(Clone, Copy)]
 pub enum Author {
     Caller,
-    /// Leaves them empty.
+    /// The entry has empty role names and no application name.
     Unknown,
 }
 
@@ -19,23 +19,23 @@ impl<'a> Store<'a> {
     /// Reads a record including its attempt columns. Uses the same kind of snapshot as [`Store::find`].
     pub fn find_attempt(&self, identity: Identity<'a>) -> Result<Option<AttemptRecord<'a>>> {
         let Direct::Done(found) = self.heap.find_attempt(identity) else {
-            access_path::set_last(false);
+            access_path::set_last("spi");
             return self.find_attempt_by_sql(identity);
         };
         self.was_absent.set(matches!(found, IndexLookup::NoEntry));
-        found.row().map(|row| self.read_attempt(&row)).transpose()
+        found.row().map(|row| self.decode_attempt(&row)).transpose()
     }
 
     /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked up.
     /// A concurrent change that starts later is detected when this call writes the record.
     pub fn is_being_changed(&self, identity: Identity<'a>) -> Result<bool> {
-        Ok(!self.heap.take_uncontended() && self.holder(identity)?.transaction().is_some())
+        Ok(!self.heap.take_uncontended() && self.probe_holder(identity)?.transaction().is_some())
     }
 
     /// Waits for a transaction that is inserting or changing the record. Leaves it to the caller to count a timeout.
     pub fn wait_for_change(&self, identity: Identity<'a>, deadline: Deadline) -> Result<Wait> {
-        let (result, _) = self.wait_until_idle(identity, deadline)?;
-        Ok(result)
+        let (wait, _) = self.wait_until_idle(identity, deadline)?;
+        Ok(wait)
     }
 
     /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken.
@@ -46,10 +46,8 @@ impl<'a> Store<'a> {
     ) -> Result<Option<i64>> {
         transaction::prevent_if_read_only(c"INSERT");
         let attempt = self.attempt_values(details);
-        match self
-            .heap
-            .reserve_attempt(new, &attempt, self.was_absent.take())
-        {
+        let was_absent = self.was_absent.take();
+        match self.heap.reserve_attempt(new, &attempt, was_absent) {
             Direct::Done(created_at) => Ok(created_at),
             Direct::Declined => self.reserve_attempt_by_sql(new, &attempt),
         }
@@ -71,8 +69,8 @@ impl<'a> Store<'a> {
             Direct::Done(is_changed) => Ok(is_changed),
             Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
         };
-        let timed_out = || Self::fail_with_timeout(identity.operation());
-        Self::run_until(deadline, change, timed_out)
+        let timeout_error = || Self::fail_with_timeout(identity.operation());
+        Self::with_deadline(deadline, change, timeout_error)
     }
 
     /// Returns the attempt history of a key, oldest entry first.

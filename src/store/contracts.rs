@@ -47,6 +47,7 @@ pub fn lookup(
     }
     let contract = Rc::new(read(installation, memory, operation)?);
     CACHE.with_borrow_mut(|cache| {
+        // Do not cache the contract if the cache has moved to another epoch during the read.
         if cache.epoch == installation.epoch() {
             cache.contracts.insert(name.into(), Rc::clone(&contract));
         }
@@ -54,6 +55,7 @@ pub fn lookup(
     Ok(contract)
 }
 
+/// Reads an operation's contract with the latest snapshot. Returns the default contract if it has no row.
 fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) -> Result<Contract> {
     let table = installation.contracts()?;
     let plan =

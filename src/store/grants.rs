@@ -18,8 +18,8 @@ use std::rc::Rc;
 #[derive(Debug)]
 pub struct CallerGrants {
     user: pg_sys::Oid,
-    installation: u64,
-    memberships: u64,
+    installation_epoch: u64,
+    memberships_epoch: u64,
     /// True for the table owner, its members and superusers, who need no grant.
     pub is_owner: bool,
     pub grants: Vec<Grant>,
@@ -27,13 +27,13 @@ pub struct CallerGrants {
 
 /// The contents of `idempotency_grant`.
 struct AllGrants {
-    installation: u64,
+    installation_epoch: u64,
     /// Each grant with its role. A grant with several scopes has one element for each.
     grants: Vec<(pg_sys::Oid, Grant)>,
 }
 
 thread_local! {
-    static CACHED: RefCell<Option<Rc<CallerGrants>>> = const { RefCell::new(None) };
+    static CALLER_GRANTS: RefCell<Option<Rc<CallerGrants>>> = const { RefCell::new(None) };
     /// Cached separately, so that a session that switches between roles does not read the table again.
     static ALL_GRANTS: RefCell<Option<Rc<AllGrants>>> = const { RefCell::new(None) };
 }
@@ -45,35 +45,35 @@ impl CallerGrants {
         memory: Memory<'_>,
     ) -> Result<Rc<CallerGrants>> {
         let user = roles::current_user();
-        let memberships = roles::memberships_epoch();
-        let stored = CACHED.with_borrow(Option::clone).filter(|permit| {
-            permit.user == user
-                && permit.installation == installation.epoch()
-                && permit.memberships == memberships
+        let memberships_epoch = roles::memberships_epoch();
+        let cached = CALLER_GRANTS.with_borrow(Option::clone).filter(|caller| {
+            caller.user == user
+                && caller.installation_epoch == installation.epoch()
+                && caller.memberships_epoch == memberships_epoch
         });
-        if let Some(stored) = stored {
-            return Ok(stored);
+        if let Some(cached) = cached {
+            return Ok(cached);
         }
         let table = installation.grants()?;
-        let owner = table.owner;
-        let is_owner = roles::has_privileges_of(user, owner);
+        let is_owner = roles::has_privileges_of(user, table.owner);
         let grants = if is_owner {
             Vec::new()
         } else {
             let all = all_grants(installation, memory, table)?;
+            // Check the user's membership once for each run of grants to the same role.
             let by_role = all.grants.chunk_by(|(a, _), (b, _)| a == b);
-            let held = by_role.filter(|grants| roles::has_privileges_of(user, grants[0].0));
-            allocator::collect(held.flatten().map(|(_, grant)| grant.clone()))
+            let applicable = by_role.filter(|grants| roles::has_privileges_of(user, grants[0].0));
+            allocator::collect(applicable.flatten().map(|(_, grant)| grant.clone()))
         };
-        let permit = Rc::new(CallerGrants {
+        let caller = Rc::new(CallerGrants {
             user,
-            installation: installation.epoch(),
-            memberships,
+            installation_epoch: installation.epoch(),
+            memberships_epoch,
             is_owner,
             grants,
         });
-        CACHED.replace(Some(Rc::clone(&permit)));
-        Ok(permit)
+        CALLER_GRANTS.replace(Some(Rc::clone(&caller)));
+        Ok(caller)
     }
 }
 
@@ -84,7 +84,7 @@ fn all_grants(
     table: TableRef,
 ) -> Result<Rc<AllGrants>> {
     let cached = ALL_GRANTS.with_borrow(Option::clone);
-    if let Some(all) = cached.filter(|all| all.installation == installation.epoch()) {
+    if let Some(all) = cached.filter(|all| all.installation_epoch == installation.epoch()) {
         return Ok(all);
     }
     let plan =
@@ -115,7 +115,7 @@ fn all_grants(
         Some((role, Grant { access, scopes }))
     });
     let all = Rc::new(AllGrants {
-        installation: installation.epoch(),
+        installation_epoch: installation.epoch(),
         grants: allocator::collect(grants),
     });
     ALL_GRANTS.replace(Some(Rc::clone(&all)));

@@ -11,23 +11,23 @@ use std::time::Duration;
 
 impl<'a> Store<'a> {
     /// Probes the primary key index for a transaction that is inserting or changing the key's record. Does not wait.
-    pub(super) fn holder(&self, identity: Identity<'a>) -> Result<Holder> {
+    pub(super) fn probe_holder(&self, identity: Identity<'a>) -> Result<Holder> {
         let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let key = identity.key();
         Ok(probe::holder(relation.oid, layout.key, key.values()))
     }
 
-    /// Like `holder`, but also probes this node's Citus shards. If the transaction found has inserted the record, also
-    /// returns the record's creation time.
+    /// Like `probe_holder`, but also probes this node's Citus shards. If the transaction found has inserted the record,
+    /// also returns the record's creation time.
     pub fn holder_since(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
         let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
-        let (key, since) = (identity.key(), &layout.created_at);
-        let probe = |table| probe::holder_since(table, layout.key, key.values(), since);
+        let (key, created_at) = (identity.key(), &layout.created_at);
+        let probe = |table| probe::holder_since(table, layout.key, key.values(), created_at);
         if citus::is_installed() {
-            let mut shards = citus::local_shards(relation.oid).into_iter().map(probe);
-            if let Some(held) = shards.find(|(holder, _)| holder.transaction().is_some()) {
+            let mut probes = citus::local_shards(relation.oid).into_iter().map(probe);
+            if let Some(held) = probes.find(|(holder, _)| holder.transaction().is_some()) {
                 return Ok(held);
             }
         }
@@ -41,12 +41,12 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
         deadline: Deadline,
     ) -> Result<(Wait, Holder)> {
-        let mut result = Wait::NotNeeded;
+        let mut wait = Wait::NotNeeded;
         loop {
-            let holder = self.holder(identity)?;
+            let holder = self.probe_holder(identity)?;
             match self.wait_for(holder, identity.operation(), deadline) {
-                Wait::NotNeeded => return Ok((result, holder)),
-                Wait::Ended => result = Wait::Ended,
+                Wait::NotNeeded => return Ok((wait, holder)),
+                Wait::Ended => wait = Wait::Ended,
                 Wait::TimedOut => return Ok((Wait::TimedOut, holder)),
             }
         }
@@ -80,8 +80,8 @@ impl<'a> Store<'a> {
 
     /// Counts a wait if another transaction is inserting or changing the key's record. Call it before an INSERT, which
     /// does not report whether it waited.
-    pub fn count_wait_for(&self, identity: Identity<'a>) -> Result<()> {
-        if self.holder(identity)?.transaction().is_some() {
+    pub fn count_wait_if_held(&self, identity: Identity<'a>) -> Result<()> {
+        if self.probe_holder(identity)?.transaction().is_some() {
             self.count_wait(identity.operation());
         }
         Ok(())
@@ -99,15 +99,15 @@ impl<'a> Store<'a> {
     }
 
     /// Runs `statement`, and limits its waits for other transactions to the deadline. On a timeout, returns the error
-    /// from `timed_out`. The caller must raise that error, because the statement has not been rolled back.
-    pub(super) fn run_until<T>(
+    /// from `timeout_error`. The caller must raise that error, because the statement has not been rolled back.
+    pub(super) fn with_deadline<T>(
         deadline: Deadline,
         statement: impl FnOnce() -> Result<T>,
-        timed_out: impl Fn() -> Error,
+        timeout_error: impl Fn() -> Error,
     ) -> Result<T> {
         match deadline.remaining() {
             None => statement(),
-            Some(limit) => waiting::with_timeout(limit, statement, timed_out),
+            Some(limit) => waiting::with_timeout(limit, statement, timeout_error),
         }
     }
 }

@@ -45,7 +45,8 @@ impl ExtensionTable {
         TABLES.into_iter().find(|table| table.name() == name)
     }
 
-    fn number(self) -> usize {
+    /// The table's position in [`TABLES`].
+    fn index(self) -> usize {
         match self {
             ExtensionTable::Grants => 0,
             ExtensionTable::Contracts => 1,
@@ -88,7 +89,7 @@ pub struct TableRef {
 enum TableLookup {
     Table(TableRef),
     /// A relation of another kind, such as a view.
-    Other(&'static str),
+    OtherKind(&'static str),
     Missing,
 }
 
@@ -111,62 +112,59 @@ thread_local! {
 }
 
 impl Installation {
-    /// The installation that a function belongs to.
+    /// Returns the installation that `function` belongs to, from the cache if that is still valid.
     pub fn lookup(function: Oid) -> Result<Rc<Installation>> {
         let namespace = extension::schema_of_function(function);
-        let current = CURRENT.with_borrow(Option::clone);
-        if let Some(current) = current {
+        let cached = CURRENT.with_borrow(Option::clone);
+        if let Some(current) = cached {
             if current.namespace == namespace && current.is_current() {
                 return Ok(current);
             }
         }
         let extension = extension::of_function(function);
-        let found = Rc::new(Installation::look_up(extension, namespace)?);
+        let installation = Rc::new(Installation::from_catalog(extension, namespace)?);
         // Do not cache the result if a table is missing: ALTER EXTENSION ADD can supply the table without sending a
         // cache invalidation.
-        let is_table = |found: &TableLookup| matches!(found, TableLookup::Table(_));
-        if found.tables.iter().all(is_table) {
-            CURRENT.replace(Some(Rc::clone(&found)));
+        let is_table = |table: &TableLookup| matches!(table, TableLookup::Table(_));
+        if installation.tables.iter().all(is_table) {
+            CURRENT.replace(Some(Rc::clone(&installation)));
         }
-        added_columns::warn(|name| found.usable_table(name));
-        Ok(found)
+        added_columns::warn(|name| installation.usable_table(name));
+        Ok(installation)
     }
 
     /// The installation that this session used most recently, looked up again if it is stale.
-    pub fn used_last() -> Option<Rc<Installation>> {
+    pub fn last_used() -> Option<Rc<Installation>> {
         let last = CURRENT.with_borrow(Option::clone)?;
         if last.is_current() {
             return Some(last);
         }
-        Installation::look_up(last.extension, last.namespace)
+        Installation::from_catalog(last.extension, last.namespace)
             .ok()
             .map(Rc::new)
     }
 
     /// Finds the extension's tables in the catalog, and watches them for invalidations.
-    fn look_up(extension: Oid, namespace: Oid) -> Result<Installation> {
+    fn from_catalog(extension: Oid, namespace: Oid) -> Result<Installation> {
         // Read the invalidation counter first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace)
             .ok_or_else(|| Error::no_table(ACCOUNT, "").in_table("", ACCOUNT))?;
         // Until the tables' OIDs are known, an invalidation of any relation must count as a change.
         extension::watch_tables(vec![Oid::INVALID]);
-        let tables = TABLES.map(|member| find(member, namespace, extension));
-        extension::watch_tables(
-            tables
-                .iter()
-                .map(|found| match found {
-                    TableLookup::Table(relation) => relation.oid,
-                    TableLookup::Other(_) | TableLookup::Missing => Oid::INVALID,
-                })
-                .collect(),
-        );
+        let tables = TABLES.map(|member| lookup_member(member, namespace, extension));
+        let oids = tables.iter().map(|found| match found {
+            TableLookup::Table(relation) => relation.oid,
+            TableLookup::OtherKind(_) | TableLookup::Missing => Oid::INVALID,
+        });
+        extension::watch_tables(oids.collect());
         let mut distributed = Vec::new();
         if citus::is_installed() {
             distributed = citus::managed_tables(namespace);
             distributed.retain(|&table| extension::of_table(table) == extension);
         }
         Ok(Installation {
+            // Group 0 is the coordinator.
             is_cluster_worker: !distributed.is_empty() && citus::local_group() != 0,
             distributed,
             namespace,
@@ -203,7 +201,7 @@ impl Installation {
     /// Whether the table's qualified name still resolves to the same OID and owner.
     pub fn still_resolves(&self, table: TableRef) -> bool {
         let member = ExtensionTable::from_name(table.name);
-        let found = member.map(|member| find(member, self.namespace, self.extension));
+        let found = member.map(|member| lookup_member(member, self.namespace, self.extension));
         matches!(found, Some(TableLookup::Table(found)) if found == table)
             && extension::schema_name(self.namespace).as_deref() == Some(&*self.schema)
     }
@@ -241,6 +239,8 @@ impl Installation {
         self.table(ExtensionTable::Late)
     }
 
+    /// Returns a record table. On a Citus worker, fails unless the table is distributed. Debits and credits also need a
+    /// distributed `account` there.
     pub fn record_table(&self, table: RecordTable) -> Result<TableRef> {
         if self.is_cluster_worker && matches!(table, RecordTable::Debits | RecordTable::Credits) {
             self.shared_table(ExtensionTable::Account)?;
@@ -302,11 +302,12 @@ impl Installation {
         Ok(table)
     }
 
+    /// Fails if the table is missing, or is another kind of relation.
     fn table(&self, member: ExtensionTable) -> Result<TableRef> {
         let (table, schema) = (member.name(), &self.schema);
-        let error = match self.tables[member.number()] {
+        let error = match self.tables[member.index()] {
             TableLookup::Table(relation) => return Ok(relation),
-            TableLookup::Other(kind) => Error::not_a_table(table, schema, kind),
+            TableLookup::OtherKind(kind) => Error::not_a_table(table, schema, kind),
             TableLookup::Missing => Error::no_table(table, schema),
         };
         Err(error.in_table(schema, table))
@@ -315,17 +316,17 @@ impl Installation {
 
 /// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of
 /// the called function, which may have been moved to a schema with an unrelated table of the same name.
-fn find(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
-    let found = extension::lookup_relation(member.name(), namespace)
-        .filter(|found| extension != Oid::INVALID && extension::of_table(found.oid) == extension);
-    match found {
+fn lookup_member(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
+    let is_member = |oid| extension != Oid::INVALID && extension::of_table(oid) == extension;
+    let relation = extension::lookup_relation(member.name(), namespace);
+    match relation.filter(|found| is_member(found.oid)) {
         Some(found) => match found.other_kind {
             None => TableLookup::Table(TableRef {
                 name: member.name(),
                 oid: found.oid,
                 owner: found.owner,
             }),
-            Some(kind) => TableLookup::Other(kind),
+            Some(kind) => TableLookup::OtherKind(kind),
         },
         None => TableLookup::Missing,
     }

@@ -14,23 +14,23 @@ use crate::value::Value;
 use core::cell::Cell;
 
 /// A commit is late if it comes at least this many microseconds after the transaction's earliest record timestamp.
-const LATE: i64 = 1_000_000;
+const LATE_MICROS: i64 = 1_000_000;
 
 thread_local! {
     /// The earliest result of [`now`] in this transaction, which is the earliest timestamp that its records can have.
     /// `transaction_timestamp()` is unsuitable, because all transactions in one client message share that value.
-    static FIRST_TIME: Cell<Option<i64>> = const { Cell::new(None) };
+    static EARLIEST_TIME: Cell<Option<i64>> = const { Cell::new(None) };
     /// Whether this transaction has written a record.
     static HAS_WRITTEN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC. The transaction's first
-/// call also sets `FIRST_TIME`. Setting it at the first write would be too late, because a call can wait between taking
+/// Returns the current time for a record's timestamp, in microseconds since 2000-01-01 UTC, and remembers the earliest
+/// result in `EARLIEST_TIME`. Setting that at the first write would be too late, because a call can wait between taking
 /// the timestamp and writing the record.
 pub fn now() -> i64 {
     let now = transaction::clock();
-    if FIRST_TIME.get().is_none_or(|first| now < first) {
-        FIRST_TIME.set(Some(now));
+    if EARLIEST_TIME.get().is_none_or(|earliest| now < earliest) {
+        EARLIEST_TIME.set(Some(now));
     }
     now
 }
@@ -38,35 +38,35 @@ pub fn now() -> i64 {
 /// Notes that this transaction has written a record, so that [`insert_if_late`] checks whether it commits late.
 pub fn note_write() {
     HAS_WRITTEN.set(true);
-    if FIRST_TIME.get().is_none() {
-        now();
+    if EARLIEST_TIME.get().is_none() {
+        now(); // Sets `EARLIEST_TIME`.
     }
 }
 
 /// Resets the state at the end of a transaction.
 pub fn clear() {
-    FIRST_TIME.set(None);
+    EARLIEST_TIME.set(None);
     HAS_WRITTEN.set(false);
 }
 
 /// Adds the transaction to `idempotency_late_transaction` if it wrote records and commits late or is being prepared.
 /// This runs before every commit of the session, so the cheapest tests come first.
 pub fn insert_if_late(is_prepared: bool) {
-    let (true, Some(first_time)) = (HAS_WRITTEN.get(), FIRST_TIME.get()) else {
+    let (true, Some(earliest_time)) = (HAS_WRITTEN.get(), EARLIEST_TIME.get()) else {
         return;
     };
-    let is_late = is_prepared || transaction::clock() - first_time >= LATE;
+    let is_late = is_prepared || transaction::clock() - earliest_time >= LATE_MICROS;
     // A transaction that became read-only cannot insert the row, and a transaction without an ID has written no record.
     if is_late && transaction::has_id() && !transaction::is_read_only() {
-        if let Some(installation) = Installation::used_last() {
-            note_in(&installation, is_prepared, first_time);
+        if let Some(installation) = Installation::last_used() {
+            insert_transaction_ids(&installation, is_prepared, earliest_time);
         }
     }
 }
 
 /// Inserts the IDs of this transaction and its subtransactions into `idempotency_late_transaction`. A prepared
 /// transaction gets no `seen_at`, because its commit time is not known yet.
-fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
+fn insert_transaction_ids(installation: &Installation, is_prepared: bool, earliest_time: i64) {
     let Ok(table) = installation.late_transactions() else {
         return;
     };
@@ -76,22 +76,24 @@ fn note_in(installation: &Installation, is_prepared: bool, first_time: i64) {
         allocator::reserve(|| ids.try_reserve(element.len()));
         ids.extend_from_slice(element.as_bytes());
     }
-    ids.pop();
+    ids.pop(); // Removes the last comma.
     transaction::with_snapshot(|memory| {
         let seen_at = if is_prepared {
             Value::Null
         } else {
             Value::Timestamp(transaction::clock())
         };
-        let LateColumns { ranges, periods } = LateColumns::lookup(table.oid);
-        let statement = ranges.then(|| late::insert(&installation.schema, periods));
+        let columns = LateColumns::lookup(table.oid);
+        // The table of 0.1.0 has no ranges of IDs, and uses the constant statement `Action::InsertLate` instead.
+        let generate = || late::insert(&installation.schema, columns.has_periods);
+        let statement = columns.has_ranges.then(generate);
         let arguments = [
             Value::Text(memory.text(&ids)),
             seen_at,
-            Value::Timestamp(first_time),
+            Value::Timestamp(earliest_time),
         ];
         let run = StatementRun {
-            // The statement for the table of 0.1.0 has no third parameter.
+            // `Action::InsertLate` has no third parameter.
             arguments: &arguments[..if statement.is_some() { 3 } else { 2 }],
             result_types: &[],
             table: installation.named_table(table),
@@ -118,7 +120,7 @@ mod tests {
         let check = |sql| assert_eq!(Spi::get_one::<bool>(sql), Ok(Some(true)), "{sql}");
         check("SELECT accept_message('s', 'late')");
         // As if the clock had stepped back by an hour after the transaction began.
-        super::FIRST_TIME.set(Some(super::now() - 3_600_000_000));
+        super::EARLIEST_TIME.set(Some(super::now() - 3_600_000_000));
         super::insert_if_late(false);
         check("SELECT started_at < now() - interval '59 min' FROM idempotency_late_transaction");
     }

@@ -1,11 +1,11 @@
 //! The installed definition of each table, used to find its columns and to detect changes.
 //!
 //! A record has a key (the primary key), a request that is compared with each retry, and a result that is replayed.
-//! The decoders in `record` expect columns in the order of [`Layout::read`].
+//! The decoders in `record` expect columns in the order of [`Layout::lookup_columns`].
 
 mod auxiliary;
 
-pub use auxiliary::{auxiliary_objects, entry, HISTORY, POSITIONS};
+pub use auxiliary::{auxiliary_objects, history_entry_columns, HISTORY, POSITIONS};
 
 use crate::identity::RecordTable;
 use crate::pg::catalog::TableObject;
@@ -22,7 +22,7 @@ pub struct Layout {
     /// The name of the primary key constraint, which detects concurrent calls with the same key.
     pub primary_key: &'static str,
     /// The name of the foreign key to `account`, if the table has one.
-    pub account_key: Option<&'static str>,
+    pub foreign_key: Option<&'static str>,
     /// The primary key's columns, in index order.
     pub key: &'static [Column],
     pub request: &'static [Column],
@@ -52,7 +52,7 @@ static DEBITS: Layout = Layout {
     table: RecordTable::Debits,
     name: "request_result",
     primary_key: "request_result_pkey",
-    account_key: Some("request_result_account_id_fkey"),
+    foreign_key: Some("request_result_account_id_fkey"),
     key: &[
         column("account_id", ColumnType::Bigint).with_constraints("not null"),
         column("operation", ColumnType::Text).with_constraints("not null"),
@@ -72,7 +72,7 @@ static CREDITS: Layout = Layout {
     table: RecordTable::Credits,
     name: "processed_message",
     primary_key: "processed_message_pkey",
-    account_key: Some("processed_message_account_id_fkey"),
+    foreign_key: Some("processed_message_account_id_fkey"),
     key: &[
         column("subscriber", ColumnType::Text).with_constraints("not null"),
         column("message_id", ColumnType::Uuid).with_constraints("not null"),
@@ -95,7 +95,7 @@ static MESSAGES: Layout = Layout {
     table: RecordTable::Messages,
     name: "accepted_message",
     primary_key: "accepted_message_pkey",
-    account_key: None,
+    foreign_key: None,
     key: &[
         column("subscriber", ColumnType::Text).with_constraints("not null"),
         column("message_id", ColumnType::Text).with_constraints("not null"),
@@ -117,7 +117,7 @@ static REQUESTS: Layout = Layout {
     table: RecordTable::Requests,
     name: "idempotency_record",
     primary_key: "idempotency_record_pkey",
-    account_key: None,
+    foreign_key: None,
     key: &[
         column("scope", ColumnType::Text).with_constraints("not null"),
         column("operation", ColumnType::Text).with_constraints("not null"),
@@ -202,8 +202,12 @@ pub const LATE: &str = "idempotency_late_transaction";
 pub const PROGRESS: &str = "idempotency_purge_state";
 
 impl Layout {
+    pub fn references_account(&self) -> bool {
+        self.foreign_key.is_some()
+    }
+
     /// The columns that a lookup reads, in order.
-    pub fn read(&self) -> impl Iterator<Item = &Column> {
+    pub fn lookup_columns(&self) -> impl Iterator<Item = &Column> {
         self.request
             .iter()
             .chain(self.result)
@@ -212,25 +216,26 @@ impl Layout {
     }
 
     /// The columns that the attempt functions read, in order.
-    pub fn read_attempt(&self) -> impl Iterator<Item = &Column> {
-        self.read().chain(self.others)
+    pub fn attempt_lookup_columns(&self) -> impl Iterator<Item = &Column> {
+        self.lookup_columns().chain(self.others)
     }
 }
 
 /// Whether a constraint is the primary key, or its temporary copy during REINDEX CONCURRENTLY.
 pub fn is_arbiter(primary_key: &str, constraint: &str) -> bool {
-    constraint.strip_prefix(primary_key).is_some_and(|rest| {
-        rest.is_empty() || rest.starts_with("_ccnew") || rest.starts_with("_ccold")
+    constraint.strip_prefix(primary_key).is_some_and(|suffix| {
+        suffix.is_empty() || suffix.starts_with("_ccnew") || suffix.starts_with("_ccold")
     })
 }
 
 /// The installed columns, indexes and constraints of a record table.
 pub fn record_objects(layout: &Layout) -> Vec<TableObject> {
-    let columns = layout.key.iter().chain(layout.read()).chain(layout.others);
-    let mut objects = keyed(columns, layout.primary_key, layout.key);
+    let non_key = layout.lookup_columns().chain(layout.others);
+    let columns = layout.key.iter().chain(non_key);
+    let mut objects = columns_and_primary_key(columns, layout.primary_key, layout.key);
     let index = layout.lease_index.iter();
     objects.extend(index.map(|index| TableObject::new("index", index.name, index.definition)));
-    let key = layout.account_key.iter();
+    let key = layout.foreign_key.iter();
     objects.extend(key.map(|name| TableObject::new("constraint", *name, "account_id of account")));
     let checks = layout.checks.iter();
     objects.extend(checks.map(|(name, check)| TableObject::new("constraint", *name, *check)));
@@ -240,58 +245,51 @@ pub fn record_objects(layout: &Layout) -> Vec<TableObject> {
 /// The installed columns, index and constraint of `account`.
 pub fn account_objects() -> Vec<TableObject> {
     let key = &ACCOUNT_COLUMNS[..1];
-    let mut objects = keyed(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
-    objects.push(TableObject::new(
-        "constraint",
-        "account_balance_check",
-        "(balance >= 0)",
-    ));
+    let mut objects = columns_and_primary_key(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
+    let check = TableObject::new("constraint", "account_balance_check", "(balance >= 0)");
+    objects.push(check);
     objects
 }
 
-fn keyed<'c>(
+fn columns_and_primary_key<'c>(
     columns: impl Iterator<Item = &'c Column>,
     primary_key: &str,
     key: &[Column],
 ) -> Vec<TableObject> {
     let names: Vec<&str> = key.iter().map(|column| column.name).collect();
-    let index = TableObject::new(
-        "index",
-        primary_key,
-        format!("primary {}", names.join(", ")),
-    );
+    let definition = format!("primary {}", names.join(", "));
+    let index = TableObject::new("index", primary_key, definition);
     columns.map(column_object).chain([index]).collect()
 }
 
 /// Describes a column by type OID, collation, nullability and default.
 pub fn column_object(column: &Column) -> TableObject {
-    let type_ = values::type_of(column.kind).to_u32();
+    let type_oid = values::type_of(column.kind).to_u32();
     let collation = match column.kind {
         ColumnType::Text | ColumnType::Texts => " C",
         _ => "",
     };
-    let definition = format!("{type_}{collation} {}", column.constraints);
+    let definition = format!("{type_oid}{collation} {}", column.constraints);
     TableObject::new("column", column.name, definition.trim_end())
 }
 
 /// Returns one message for each column, index, constraint or trigger that is missing, changed or added.
-pub fn differences(found: &[TableObject], installed: &[TableObject]) -> Vec<String> {
-    fn named<'p>(objects: &'p [TableObject], object: &TableObject) -> Option<&'p TableObject> {
+pub fn differences(actual: &[TableObject], installed: &[TableObject]) -> Vec<String> {
+    fn find<'p>(objects: &'p [TableObject], object: &TableObject) -> Option<&'p TableObject> {
         let mut objects = objects.iter();
         objects.find(|other| (other.kind, &other.name) == (object.kind, &object.name))
     }
-    let describe =
-        |object: &TableObject, what: &str| format!("{} \"{}\" {what}", object.kind, object.name);
-    let altered = installed
-        .iter()
-        .filter_map(|object| match named(found, object) {
-            None => Some(describe(object, "is missing")),
-            Some(other) => (other != object).then(|| describe(object, "was changed")),
-        });
-    let added = found
-        .iter()
-        .filter(|object| named(installed, object).is_none());
-    altered
+    let describe = |object: &TableObject, change: &str| {
+        format!("{} \"{}\" {change}", object.kind, object.name)
+    };
+    let compare = |object: &TableObject| match find(actual, object) {
+        None => Some(describe(object, "is missing")),
+        Some(other) => (other != object).then(|| describe(object, "was changed")),
+    };
+    let is_added = |object: &&TableObject| find(installed, object).is_none();
+    let added = actual.iter().filter(is_added);
+    let missing_or_changed = installed.iter().filter_map(compare);
+    missing_or_changed
         .chain(added.map(|object| describe(object, "was added")))
         .collect()
 }
@@ -318,13 +316,13 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_named() {
+    fn missing_changed_and_added_objects_are_reported() {
         let object = |name: &str, definition: &str| TableObject::new("column", name, definition);
         let installed = [object("a", "20"), object("b", "25 C")];
-        let found = |objects: &[TableObject]| differences(objects, &installed);
-        assert_eq!(found(&installed), [""; 0]);
+        let compare = |objects: &[TableObject]| differences(objects, &installed);
+        assert!(compare(&installed).is_empty());
         assert_eq!(
-            found(&[object("c", ""), object("b", "2950")]),
+            compare(&[object("c", ""), object("b", "2950")]),
             [
                 "column \"a\" is missing",
                 "column \"b\" was changed",
@@ -332,7 +330,7 @@ mod tests {
             ]
         );
         let index = TableObject::new("index", "a", "20");
-        let added = found(&[&installed[..], &[index]].concat());
+        let added = compare(&[&installed[..], &[index]].concat());
         assert_eq!(added, ["index \"a\" was added"]);
     }
 }

@@ -71,8 +71,8 @@ impl Drop for Store<'_> {
 }
 
 impl<'a> Store<'a> {
-    /// Opens the store for the extension schema that contains `function`. The store uses SQL until [`Store::for_table`]
-    /// enables direct access.
+    /// Opens the store for the extension schema that contains `function`, and fails if that has no table `account`. The
+    /// store uses SQL until [`Store::for_table`] enables direct access.
     pub fn open(function: Oid, memory: Memory<'a>) -> Result<Self> {
         let installation = Installation::lookup(function)?;
         installation.account()?;
@@ -92,7 +92,8 @@ impl<'a> Store<'a> {
     /// Enables direct access to a record table, if the table is eligible.
     pub fn for_table(mut self, table: RecordTable) -> Result<Self> {
         self.table = Some(table);
-        access_path::set_last(self.heap.enable(table)?);
+        let is_direct = self.heap.enable(table)?;
+        access_path::set_last(if is_direct { "direct" } else { "spi" });
         Ok(self)
     }
 

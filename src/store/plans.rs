@@ -39,21 +39,21 @@ thread_local! {
     });
 }
 
-/// The prepared plan of a statement. Plans made obsolete by a schema rename are not freed, because an outer call may
-/// still be executing them.
+/// Returns the plan of the statement for `action`, and prepares it at first use.
 pub fn lookup(
     connection: &Connection,
     installation: &Installation,
     action: Action,
     run_as: RunAs,
 ) -> PreparedPlan {
-    stored(installation, StatementKey::Action(action, run_as), || {
+    get_or_prepare(installation, StatementKey::Action(action, run_as), || {
         let mut statement = statements::build(action, &installation.schema);
         if run_as == RunAs::OwnerWithoutXmin {
             let unknown = format!("{UNKNOWN_XMIN}::pg_catalog.int8");
             statement.text = statement.text.replacen(statements::XMIN, &unknown, 1);
         }
         match action {
+            // Citus needs the parameter values to plan these, so they must not be forced to use a generic plan.
             Action::ReserveMessages | Action::Attempt(AttemptAction::ListStaleOnShards) => {
                 connection.prepare(&statement.text, &statement.parameters)
             }
@@ -69,32 +69,33 @@ pub fn lookup_generated(
     statement: &Statement,
 ) -> PreparedPlan {
     let key = StatementKey::Text(statement.text.clone());
-    stored(installation, key, || {
+    get_or_prepare(installation, key, || {
         connection.prepare_by_index(&statement.text, &statement.parameters)
     })
 }
 
-/// Returns the cached plan for `key`, or prepares and caches it. The cache is emptied if the schema's name changes.
-fn stored(
+/// Returns the cached plan for `key`, or prepares and caches it. The cache is emptied if the schema's name changes, but
+/// its plans are not freed, because an outer call may still be executing them.
+fn get_or_prepare(
     installation: &Installation,
     key: StatementKey,
     prepare: impl FnOnce() -> PreparedPlan,
 ) -> PreparedPlan {
-    let stored = PLANS.with_borrow_mut(|plans| {
-        if plans.schema != installation.schema {
-            plans.schema.clone_from(&installation.schema);
-            plans.plans.clear();
+    let cached = PLANS.with_borrow_mut(|cache| {
+        if cache.schema != installation.schema {
+            cache.schema.clone_from(&installation.schema);
+            cache.plans.clear();
         }
-        plans.plans.get(&key).copied()
+        cache.plans.get(&key).copied()
     });
     // `PLANS` must not be borrowed while `prepare` runs, because preparing a statement can reenter this function.
-    if let Some(plan) = stored {
+    if let Some(plan) = cached {
         return plan;
     }
     let plan = prepare();
-    PLANS.with_borrow_mut(|plans| {
-        if plans.schema == installation.schema {
-            plans.plans.insert(key, plan);
+    PLANS.with_borrow_mut(|cache| {
+        if cache.schema == installation.schema {
+            cache.plans.insert(key, plan);
         }
     });
     plan

@@ -14,7 +14,7 @@ pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Result<Record<'a>> {
 
 impl<'a> Store<'a> {
     /// Decodes the row of an attempt, and remembers its `xmin` for the durability wait.
-    pub(super) fn read_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
+    pub(super) fn decode_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
         let found = AttemptRecord::read(row).ok_or(Error::InvalidRecord)?;
         self.note_xmin(found.xmin);
         Ok(found)
@@ -32,7 +32,8 @@ impl<'a> Store<'a> {
         entry: &HistoryEntry<'a>,
         author: Author,
     ) -> [Value<'a>; 8] {
-        let text = |text: Vec<u8>| Value::Text(self.memory.text(&text));
+        let text = |bytes: Vec<u8>| Value::Text(self.memory.text(&bytes));
+        let uuid = |token| Value::Uuid(self.memory.uuid(token));
         let ([role, login_role], application) = match author {
             Author::Caller => (
                 roles::names_of_callers(),
@@ -43,9 +44,7 @@ impl<'a> Store<'a> {
         [
             Value::Text(entry.event.name()),
             Value::Int(entry.number),
-            entry
-                .token
-                .map_or(Value::Null, |token| Value::Uuid(self.memory.uuid(token))),
+            entry.token.map_or(Value::Null, uuid),
             entry.note.map_or(Value::Null, Value::Text),
             Value::Timestamp(entry.happened_at),
             text(role),

@@ -25,7 +25,7 @@ use pgrx::pg_sys::ACL_SELECT;
 impl<'a> Store<'a> {
     /// Removes the last column of a lookup's row, which is `xmin`, and remembers it for the durability wait. Returns
     /// the other columns.
-    fn without_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
+    fn strip_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
         let [columns @ .., xmin] = row else {
             return row;
         };
@@ -45,7 +45,7 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let relation = self.installation.record_table(layout.table)?;
         locks::without_index_locks(relation.oid, || {
-            self.as_owner_with_xmin(relation, action, arguments, result_types)
+            self.run_with_xmin(relation, action, arguments, result_types)
         })
     }
 
@@ -59,11 +59,11 @@ impl<'a> Store<'a> {
     ) -> Result<Vec<Row<'a>>> {
         let relation = self.installation.record_table(layout.table)?;
         late_commit::note_write();
-        self.as_owner(relation, action, arguments, result_types)
+        self.run_as_owner(relation, action, arguments, result_types)
     }
 
     /// Runs a statement as the table's owner.
-    fn as_owner(
+    fn run_as_owner(
         &self,
         relation: TableRef,
         action: Action,
@@ -75,21 +75,22 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Like [`Store::as_owner`], for a statement that may select `xmin`, which the owner is not always allowed to read.
-    fn as_owner_with_xmin(
+    /// Runs a statement that may select `xmin` as the table's owner. If the owner lacks the privilege to read `xmin`,
+    /// the statement returns a placeholder instead.
+    fn run_with_xmin(
         &self,
         relation: TableRef,
         action: Action,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        let run_as = xmin_reader(relation);
+        let run_as = xmin_run_as(relation);
         roles::as_owner(relation.owner, || {
             self.run(relation, action, run_as, arguments, result_types)
         })
     }
 
-    /// Runs a statement that returns a record's creation time.
+    /// Runs a write that ends with `RETURNING created_at`, and returns that time, or `None` if it wrote no row.
     fn run_returning_created_at(
         &self,
         action: Action,
@@ -103,16 +104,18 @@ impl<'a> Store<'a> {
         }))
     }
 
-    fn on_account(&self, action: Action, arguments: &[Value<'a>]) -> Result<Option<i64>> {
+    /// Runs a statement on `account`, and returns the balance in its result, or `None` if there is no row. It runs as
+    /// the caller if row security applies to the caller, and otherwise as the table's owner.
+    fn run_on_account(&self, action: Action, arguments: &[Value<'a>]) -> Result<Option<i64>> {
         let account = self.installation.account()?;
-        let balance = [ColumnType::Bigint];
+        let types = [ColumnType::Bigint];
         let rows = if self.has_row_security() {
             roles::as_caller(account.owner, || {
-                self.run(account, action, RunAs::Caller, arguments, &balance)
+                self.run(account, action, RunAs::Caller, arguments, &types)
             })?
         } else {
             roles::as_exempt_owner(account.owner, || {
-                self.run(account, action, RunAs::Owner, arguments, &balance)
+                self.run(account, action, RunAs::Owner, arguments, &types)
             })?
         };
         Ok(rows.first().and_then(|row| match row[..] {
@@ -151,7 +154,7 @@ impl<'a> Store<'a> {
     }
 
     /// Runs an insert, and limits its wait for concurrent inserts of the same key to the deadline.
-    fn insert_until<T>(
+    fn insert_with_deadline<T>(
         &self,
         operation: Operation<'_>,
         table: &str,
@@ -162,28 +165,27 @@ impl<'a> Store<'a> {
         // During REINDEX CONCURRENTLY the primary key has two indexes. ON CONFLICT can check only one of them, and then
         // raise a unique violation on the other. Report that violation as a serialization failure, which can be
         // retried.
-        let unsettled = |raised: &RaisedError| {
+        let translate = |raised: &RaisedError| {
             let schema = &self.installation.schema;
             let constraint = raised.unique_violation_of(schema, table)?;
             layout::is_arbiter(primary_key, &constraint).then_some(Error::Serialization)
         };
-        let timed_out = || Self::fail_with_timeout(operation);
+        let timeout_error = || Self::fail_with_timeout(operation);
         // Another transaction may have inserted the key since this call last checked. The limit applies only to the
         // wait for that transaction, not to waits in a foreign key check or a trigger.
-        errors::map_pg_error(|| Self::run_until(deadline, insert, timed_out), unsettled)
+        let limited_insert = || Self::with_deadline(deadline, insert, timeout_error);
+        errors::map_pg_error(limited_insert, translate)
     }
 
     pub(super) fn find_by_sql(&self, identity: Identity<'a>) -> Result<Option<Record<'a>>> {
         let layout = layout::lookup(identity.table());
-        let kinds = layout.read().map(|column| column.kind);
-        let kinds: Vec<ColumnType> = kinds.chain([ColumnType::Bigint]).collect();
+        let types = layout.lookup_columns().map(|column| column.kind);
+        let types: Vec<ColumnType> = types.chain([ColumnType::Bigint]).collect(); // Appends `xmin`.
         let key = identity.key();
         let action = Action::Find(layout.table);
-        let row = self
-            .read_records(action, layout, key.values(), &kinds)?
-            .pop();
-        row.map(|row| rows::read(layout.table, self.without_xmin(&row)))
-            .transpose()
+        let mut found = self.read_records(action, layout, key.values(), &types)?;
+        let decode = |row: Row<'a>| rows::read(layout.table, self.strip_xmin(&row));
+        found.pop().map(decode).transpose()
     }
 
     /// Inserts the record through SPI. Returns its `created_at`, or `None` if the key already exists.
@@ -194,7 +196,7 @@ impl<'a> Store<'a> {
         let arguments = [new.identity.key().values(), &request, &result].concat();
         let insert =
             || self.run_returning_created_at(Action::Reserve(layout.table), layout, &arguments);
-        let insert = || match layout.account_key {
+        let lock_and_insert = || match layout.foreign_key {
             Some(_) => {
                 // Lock order: the record table, then `account`.
                 locks::lock_for_writing(self.installation.record_table(layout.table)?.oid);
@@ -204,14 +206,16 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
+        // Without a deadline, the INSERT waits for a concurrent insert of the key, but does not report that it did.
         if !new.deadline.is_finite() && !self.was_absent.take() {
-            self.count_wait_for(new.identity)?;
+            self.count_wait_if_held(new.identity)?;
         }
         let operation = new.identity.operation();
         let (table, primary_key) = (layout.name, layout.primary_key);
-        self.insert_until(operation, table, primary_key, new.deadline, insert)
+        self.insert_with_deadline(operation, table, primary_key, new.deadline, lock_and_insert)
     }
 
+    /// Stores the result of the record that this call has reserved. Fails if no row is updated.
     pub(super) fn finish_by_sql(
         &self,
         identity: Identity<'a>,
@@ -221,7 +225,7 @@ impl<'a> Store<'a> {
         let action = match layout.table {
             RecordTable::Debits => Action::FinishDebit,
             RecordTable::Requests => Action::FinishRequest,
-            // A message's record has no result columns.
+            // These tables have no result columns.
             RecordTable::Credits | RecordTable::Messages => return Ok(()),
         };
         let result = record::result_columns(layout.table, result);
@@ -242,6 +246,7 @@ impl<'a> Store<'a> {
         deleted.map(drop).ok_or(Error::RecordMissing)
     }
 
+    /// Stores the result of a record and returns its `created_at`. Fails unless the record is in state `expected`.
     pub(super) fn transition_by_sql(
         &self,
         identity: Identity<'a>,
@@ -256,18 +261,19 @@ impl<'a> Store<'a> {
         changed.ok_or(Error::RecordMissing)
     }
 
-    /// Runs a query on one account, and returns its balance.
-    pub(super) fn read_account(&self, action: Action, account_id: i64) -> Result<Option<i64>> {
+    /// Runs the query `action` on one account, and returns its balance, or `None` if there is no visible row.
+    pub(super) fn select_balance(&self, action: Action, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.table {
             // Lock order: the record table, then `account`.
             locks::lock_for_reading(self.installation.record_table(table)?.oid);
         }
         let account = self.installation.account()?;
         locks::without_index_locks(account.oid, || {
-            self.on_account(action, &[Value::Bigint(account_id)])
+            self.run_on_account(action, &[Value::Bigint(account_id)])
         })
     }
 
+    /// Returns the new balance, or `None` if the account is not visible or its balance is insufficient.
     pub(super) fn update_balance_by_sql(
         &self,
         account_id: i64,
@@ -278,9 +284,10 @@ impl<'a> Store<'a> {
             Direction::Debit => Action::Debit,
             Direction::Credit => Action::Credit,
         };
-        self.on_account(action, &[Value::Bigint(account_id), Value::Bigint(amount)])
+        self.run_on_account(action, &[Value::Bigint(account_id), Value::Bigint(amount)])
     }
 
+    /// Whether row security on `account` applies to the caller. The result is cached for the rest of the call.
     pub(super) fn has_row_security(&self) -> bool {
         *self.row_security.get_or_init(|| {
             let account = self.installation.account();
@@ -291,7 +298,7 @@ impl<'a> Store<'a> {
 
 /// Returns `RunAs::OwnerWithoutXmin` if the table owner lacks the table-level SELECT privilege, which is needed to read
 /// `xmin`, and otherwise `RunAs::Owner`.
-fn xmin_reader(relation: TableRef) -> RunAs {
+fn xmin_run_as(relation: TableRef) -> RunAs {
     match extension::owner_of(relation.oid) {
         Some(owner) if !roles::may_use_table(owner, relation.oid, ACL_SELECT) => {
             RunAs::OwnerWithoutXmin

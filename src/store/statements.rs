@@ -2,9 +2,9 @@
 //! generates statements per table.
 //!
 //! All names and operators are qualified, columns are listed, and caller input is passed as parameters. Lookups return
-//! the columns of [`Layout::read`], followed by `xmin`.
+//! the columns of [`Layout::lookup_columns`], followed by `xmin`.
 //!
-//! [`Layout::read`]: crate::store::layout::Layout::read
+//! [`Layout::lookup_columns`]: crate::store::layout::Layout::lookup_columns
 
 mod accounts;
 mod attempts;
@@ -53,7 +53,7 @@ pub struct Statement {
 }
 
 /// A statement's text and the types of its parameters. [`build`] replaces `{schema}` and `{xmin}` in the text.
-type Constant = (&'static str, &'static [ColumnType]);
+type Template = (&'static str, &'static [ColumnType]);
 
 /// The expression that returns `xmin` as the last column of every lookup. It casts through `text`, because `xid` has no
 /// cast to an integer.
@@ -62,7 +62,7 @@ pub const XMIN: &str = "xmin::pg_catalog.text::pg_catalog.int8";
 /// Returns the statement for `action`, with table names qualified by `schema`.
 pub fn build(action: Action, schema: &str) -> Statement {
     let schema = quoted(schema);
-    let (text, parameters): Constant = match action {
+    let (text, parameters): Template = match action {
         Action::Find(RecordTable::Debits) => records::FIND_DEBIT,
         Action::Find(RecordTable::Credits) => records::FIND_CREDIT,
         Action::Find(RecordTable::Messages) => records::FIND_MESSAGE,

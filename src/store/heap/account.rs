@@ -8,47 +8,48 @@ use crate::store::heap::eligibility::TableState;
 use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{Handle, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
-use crate::store::heap::xact_snapshot::concurrent;
+use crate::store::heap::xact_snapshot::serialization_failure;
 use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
 /// A row version of `account` that this call has read.
 #[derive(Clone, Copy)]
-pub struct SeenAccount {
+pub struct AccountRow {
     account_id: i64,
     tid: ItemPointerData,
     balance: i64,
 }
 
 impl HeapAccess<'_> {
-    /// Reads an account, which is `None` if it does not exist. Takes only a read lock on `account`, because both access
-    /// paths must lock the record table before they lock `account` for writing.
-    fn read_account(&self, account_id: i64) -> Direct<Option<SeenAccount>> {
+    /// Reads an account, which is `None` if it does not exist, and remembers its row for the update. Takes only a read
+    /// lock, because both access paths must lock the record table before they lock `account` for writing.
+    fn read_account(&self, account_id: i64) -> Direct<Option<AccountRow>> {
         let Some(open) = self.open_account(pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
-        let seen = self.fetch_account(&open, account_id, Scan::ToEnd);
-        self.account.set(Some(open.handle));
-        self.seen.set(match seen {
-            Direct::Done(seen) => seen,
+        let found = self.fetch_account(&open, account_id, Scan::ToEnd);
+        self.account_handle.set(Some(open.handle));
+        self.last_account.set(match found {
+            Direct::Done(row) => row,
             Direct::Declined => None,
         });
-        seen
+        found
     }
 
+    /// Looks up an account in the open table. The result is `None` if it has no visible row.
     fn fetch_account(
         &self,
         open: &OpenTable<'_>,
         account_id: i64,
         extent: Scan,
-    ) -> Direct<Option<SeenAccount>> {
+    ) -> Direct<Option<AccountRow>> {
         let found = open.lookup(&[Value::Bigint(account_id)], extent, |slot| {
             // SAFETY: the slot holds a row of this table.
-            unsafe { self.seen_in(open, slot, account_id) }
+            unsafe { self.read_row(open, slot, account_id) }
         });
         match found.map(IndexLookup::row) {
-            Direct::Done(Some(seen)) => seen.map(Some),
+            Direct::Done(Some(row)) => row.map(Some),
             Direct::Done(None) => Direct::Done(None),
             Direct::Declined => Direct::Declined,
         }
@@ -58,16 +59,16 @@ impl HeapAccess<'_> {
     ///
     /// # Safety
     /// The slot holds a row of `account`.
-    unsafe fn seen_in(
+    unsafe fn read_row(
         &self,
         open: &OpenTable<'_>,
         slot: *mut TupleTableSlot,
         account_id: i64,
-    ) -> Direct<SeenAccount> {
+    ) -> Direct<AccountRow> {
         // SAFETY: the caller guarantees that the slot holds a row of `account`.
         unsafe {
             match open.read(self.memory, slot)[..] {
-                [Value::Bigint(balance)] => Direct::Done(SeenAccount {
+                [Value::Bigint(balance)] => Direct::Done(AccountRow {
                     account_id,
                     tid: (*slot).tts_tid,
                     balance,
@@ -78,17 +79,17 @@ impl HeapAccess<'_> {
     }
 
     /// Whether direct access finds the account's row. Reuses the row that this call has already read, or else reads it.
-    pub(super) fn has_seen(&self, account_id: i64) -> bool {
+    pub(super) fn sees_account(&self, account_id: i64) -> bool {
         let is_account =
-            |seen: Option<SeenAccount>| seen.is_some_and(|seen| seen.account_id == account_id);
-        is_account(self.seen.get())
-            || matches!(self.read_account(account_id), Direct::Done(seen) if is_account(seen))
+            |row: Option<AccountRow>| row.is_some_and(|row| row.account_id == account_id);
+        is_account(self.last_account.get())
+            || matches!(self.read_account(account_id), Direct::Done(row) if is_account(row))
     }
 
     /// The account's balance, or `None` if the account does not exist.
     pub fn balance(&self, account_id: i64) -> Direct<Option<i64>> {
         self.read_account(account_id)
-            .map(|seen| seen.map(|seen| seen.balance))
+            .map(|found| found.map(|row| row.balance))
     }
 
     /// Locks a record table for writing, and keeps it open for the insert that follows. Declines above READ COMMITTED,
@@ -100,11 +101,12 @@ impl HeapAccess<'_> {
         let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
-        self.record.set(Some(open.handle));
+        self.record_handle.set(Some(open.handle));
         Direct::Done(())
     }
 
-    /// Like [`HeapAccess::balance`], but also for a call that writes with SQL. The caller must have locked `account`.
+    /// Reads the account's balance directly, even if the rest of the call uses SQL. The balance is `None` if the
+    /// account does not exist. The caller must have locked `account`.
     pub fn peek_balance(&self, account_id: i64) -> Result<Direct<Option<i64>>> {
         let account = self.installation.account()?.oid;
         Ok(match self.states.account(&self.installation)? {
@@ -112,10 +114,10 @@ impl HeapAccess<'_> {
             TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
-                let seen = handle.map_or(Direct::Done(None), |handle| {
+                let lookup = handle.map_or(Direct::Done(None), |handle| {
                     self.fetch_account(&OpenTable { handle, columns }, account_id, Scan::ToFirstRow)
                 });
-                seen.map(|seen| seen.map(|seen| seen.balance))
+                lookup.map(|found| found.map(|row| row.balance))
             }
             _ => Direct::Declined,
         })
@@ -131,7 +133,7 @@ impl HeapAccess<'_> {
     ) -> Result<Direct<Option<i64>>> {
         let uses_xact_snapshot = transaction::uses_xact_snapshot();
         // A direct update needs the TID of a visible row.
-        if !uses_xact_snapshot && !self.has_seen(account_id) {
+        if !uses_xact_snapshot && !self.sees_account(account_id) {
             return Ok(Direct::Declined);
         }
         transaction::prevent_if_read_only(c"UPDATE");
@@ -143,47 +145,50 @@ impl HeapAccess<'_> {
             // SAFETY: the table is open.
             unsafe { pg_sys::CheckCmdReplicaIdentity(open.table(), pg_sys::CmdType::CMD_UPDATE) };
         }
-        let seen = match self.seen.take() {
-            Some(seen) => Direct::Done(Some(seen)),
+        let found = match self.last_account.take() {
+            Some(row) => Direct::Done(Some(row)),
             None => self.fetch_account(&open, account_id, Scan::ToFirstRow),
         };
-        let mut seen = match seen {
-            Direct::Done(Some(seen)) => seen,
+        let mut row = match found {
+            Direct::Done(Some(row)) => row,
             Direct::Done(None) => {
-                self.account.set(Some(open.handle));
+                self.account_handle.set(Some(open.handle));
                 return Ok(Direct::Done(None));
             }
             Direct::Declined => return Ok(Direct::Declined),
         };
-        let (key, balance) = (open.columns.key[0], open.columns.read[0].0);
+        let (id_attnum, balance_attnum) = (open.columns.key[0], open.columns.read[0].0);
         let result = loop {
-            let Some(after) = direction.apply(seen.balance, amount)? else {
+            let Some(new_balance) = direction.apply(row.balance, amount)? else {
                 break None;
             };
-            let new = [
-                (key, Value::Bigint(account_id)),
-                (balance, Value::Bigint(after)),
+            let values = [
+                (id_attnum, Value::Bigint(account_id)),
+                (balance_attnum, Value::Bigint(new_balance)),
             ];
-            // SAFETY: the row was read from this table in this transaction. The table is unaltered, so `new` covers all
-            // its columns.
+            // SAFETY: the row was read from this table in this transaction. The table is unaltered, so `values` covers
+            // all its columns.
             let update =
-                unsafe { write::update(&open, &mut seen.tid, core::ptr::null_mut(), &new) };
+                unsafe { write::update(&open, &mut row.tid, core::ptr::null_mut(), &values) };
             match update {
-                UpdateResult::Done => break Some(after),
+                UpdateResult::Done => break Some(new_balance),
                 UpdateResult::ConcurrentlyUpdated(_) if uses_xact_snapshot => {
-                    return Err(concurrent("update"))
+                    return Err(serialization_failure("update"))
                 }
-                UpdateResult::Deleted if uses_xact_snapshot => return Err(concurrent("delete")),
-                UpdateResult::ConcurrentlyUpdated(lock) => {
-                    // SAFETY: the update of `seen.tid` has just returned `lock`, and the slot holds an account.
+                UpdateResult::Deleted if uses_xact_snapshot => {
+                    return Err(serialization_failure("delete"))
+                }
+                // At READ COMMITTED, lock the row's latest version and retry with its balance, as an UPDATE does.
+                UpdateResult::ConcurrentlyUpdated(lock_mode) => {
+                    // SAFETY: the update of `row.tid` has just returned `lock_mode`, and the slot holds an account.
                     let latest = unsafe {
-                        row_version::lock_latest(&open, &seen.tid, lock, |slot| {
+                        row_version::lock_latest(&open, &row.tid, lock_mode, |slot| {
                             open.is_account(slot, account_id)
-                                .then(|| self.seen_in(&open, slot, account_id))
+                                .then(|| self.read_row(&open, slot, account_id))
                         })
                     };
                     match latest.flatten() {
-                        Some(Direct::Done(latest)) => seen = latest,
+                        Some(Direct::Done(latest)) => row = latest,
                         Some(Direct::Declined) => return Ok(Direct::Declined),
                         None => break None,
                     }
@@ -192,12 +197,12 @@ impl HeapAccess<'_> {
                 UpdateResult::Unsupported => return Ok(Direct::Declined),
             }
         };
-        self.account.set(Some(open.handle));
+        self.account_handle.set(Some(open.handle));
         Ok(Direct::Done(result))
     }
 
     /// Whether this call accesses `account` directly.
-    pub fn has_account(&self) -> bool {
+    pub fn accesses_account(&self) -> bool {
         self.references_account && !self.must_use_sql.get()
     }
 }

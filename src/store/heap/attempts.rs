@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::identity::{Identity, RecordTable};
 use crate::pg::{durability, random, transaction};
 use crate::record::{self, RecordResult};
-use crate::store::heap::eligibility::{pairs, TableState};
+use crate::store::heap::eligibility::{numbered, TableState};
 use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{self, OpenTable};
 use crate::store::heap::write::{self, UpdateResult};
@@ -22,14 +22,14 @@ const TABLE: RecordTable = RecordTable::Requests;
 impl<'a> HeapAccess<'a> {
     /// Reads the row of a record, including its attempt columns and, as the last column, its `xmin`.
     pub fn find_attempt(&self, identity: Identity<'a>) -> Direct<IndexLookup<Row<'a>>> {
-        self.attempt.set(None);
+        self.attempt_tid.set(None);
         self.is_uncontended.set(false);
         let Some(open) = self.open_attempts(pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
         // SAFETY: the slot holds a row of this heap table, and the columns are this table's.
         let found = open.lookup(identity.key().values(), Scan::ToFirstRow, |slot| unsafe {
-            self.attempt.set(Some((*slot).tts_tid));
+            self.attempt_tid.set(Some((*slot).tts_tid));
             self.is_uncontended.set(!relation::has_xmax(slot));
             let mut row = relation::read(self.memory, slot, &open.columns.read_attempt);
             row.push(Value::Bigint(durability::xmin(slot).into()));
@@ -59,16 +59,16 @@ impl<'a> HeapAccess<'a> {
         };
         let created_at = transaction::clock();
         let mut row = open.columns.record_values(new, created_at);
-        row.extend(pairs(&open.columns.attempt, attempt));
+        row.extend(numbered(&open.columns.attempt, attempt));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
-        let inserted = unsafe {
+        let result = unsafe {
             if new.deadline.is_finite() {
                 write::insert_nowait(&open, &row)
             } else {
                 write::insert(&open, &row, was_absent)
             }
         };
-        Direct::Done(inserted.won.then_some(created_at))
+        Direct::Done(result.is_inserted.then_some(created_at))
     }
 
     /// Updates the row version that [`HeapAccess::find_attempt`] has read, which had this `xmin`. Returns false if that
@@ -81,18 +81,17 @@ impl<'a> HeapAccess<'a> {
     ) -> Direct<bool> {
         // Discard the TID if the table may have changed since the lookup. A trigger on another table may have rewritten
         // `idempotency_record` in the meantime, which changes every TID.
-        let tid = self
-            .attempt
-            .take()
-            .filter(|_| self.installation.is_current());
-        let open = tid.and_then(|_| self.open_attempts(pg_sys::RowExclusiveLock));
-        let Some((tid, open)) = tid.zip(open) else {
+        let tid = self.attempt_tid.take();
+        let Some(tid) = tid.filter(|_| self.installation.is_current()) else {
+            return Direct::Declined;
+        };
+        let Some(open) = self.open_attempts(pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
         let mut row = open
             .columns
             .result_values(&record::result_columns(TABLE, result));
-        row.extend(pairs(&open.columns.attempt, attempt));
+        row.extend(numbered(&open.columns.attempt, attempt));
         // SAFETY: the slot holds a row of this heap table, which is locked for writing.
         let update = |slot: *mut TupleTableSlot| unsafe {
             // Compare xmin, because the row version may have been pruned and its TID reused by a later transaction.
@@ -121,13 +120,13 @@ impl<'a> HeapAccess<'a> {
         };
         let entry_id = Value::Uuid(self.memory.uuid(random::uuid()));
         let key = [identity.key().values(), &[entry_id]].concat();
-        let row = pairs(&open.columns.key, &key).chain(pairs(&open.columns.result, values));
+        let row = numbered(&open.columns.key, &key).chain(numbered(&open.columns.result, values));
         // SAFETY: the table is locked for writing, and `row` pairs its attribute numbers with values in layout order.
         unsafe { write::insert_unique(&open, &row.collect::<Vec<_>>()) };
         Ok(Direct::Done(()))
     }
 
-    /// Reads the provider secret. Declines if it has yet to be created.
+    /// Reads the provider secret from the table's only row, without a key. Declines if it has yet to be created.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
         let open = self.open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock);
         // SAFETY: the slot holds a row of this table.
@@ -145,6 +144,7 @@ impl<'a> HeapAccess<'a> {
         })
     }
 
+    /// Opens `idempotency_record`. Returns `None` if the caller must use SQL, as it always must above READ COMMITTED.
     fn open_attempts(&self, lock: u32) -> Option<OpenTable<'_>> {
         if transaction::uses_xact_snapshot() {
             return None;

@@ -31,7 +31,7 @@ pub fn obstacle(table: RecordTable) -> Option<&'static str> {
     // A batch inserts messages without a lookup, so it would miss a deleted record that an older snapshot still sees.
     let allows_xact_snapshot = table != RecordTable::Messages;
     let is_level_supported = transaction::is_read_committed()
-        || allows_xact_snapshot && transaction::uses_xact_snapshot();
+        || (allows_xact_snapshot && transaction::uses_xact_snapshot());
     if settings::table_access_is_spi() {
         Some("idempotency.table_access is spi")
     } else if !is_level_supported {
@@ -50,6 +50,7 @@ pub fn obstacle(table: RecordTable) -> Option<&'static str> {
 pub struct ColumnNumbers {
     pub key: Vec<i16>,
     pub request: Vec<i16>,
+    /// For the attempt history, all columns outside the key.
     pub result: Vec<i16>,
     /// The columns that a lookup reads; for `account`, the balance.
     pub read: Vec<(i16, ColumnType)>,
@@ -72,9 +73,9 @@ impl ColumnNumbers {
         let table = new.identity.table();
         let key = new.identity.key();
         let request = record::request_columns(table, new.request);
-        let mut row = Vec::with_capacity(20);
-        row.extend(pairs(&self.key, key.values()));
-        row.extend(pairs(&self.request, &request));
+        let mut row = Vec::with_capacity(20); // The number of columns in the widest record table.
+        row.extend(numbered(&self.key, key.values()));
+        row.extend(numbered(&self.request, &request));
         row.extend(self.result_values(&record::result_columns(table, new.result)));
         row.push((self.created_at, Value::Timestamp(created_at)));
         row
@@ -82,12 +83,12 @@ impl ColumnNumbers {
 
     /// The values of a result, paired with their attribute numbers.
     pub fn result_values<'a>(&self, result: &Row<'a>) -> Vec<(i16, Value<'a>)> {
-        pairs(&self.result, result).collect()
+        numbered(&self.result, result).collect()
     }
 }
 
 /// Pairs attribute numbers with their values.
-pub fn pairs<'r, 'a>(
+pub fn numbered<'r, 'a>(
     numbers: &'r [i16],
     values: &'r [Value<'a>],
 ) -> impl Iterator<Item = (i16, Value<'a>)> + use<'r, 'a> {
@@ -110,7 +111,7 @@ pub enum TableState {
 #[derive(Debug)]
 pub struct TableStates {
     epoch: u64,
-    memberships: u64,
+    memberships_epoch: u64,
     account: OnceCell<TableState>,
     history: OnceCell<TableState>,
     secret: OnceCell<TableState>,
@@ -125,16 +126,16 @@ impl TableStates {
     /// Returns the session's cached table states. They are discarded when a table or a role membership may have
     /// changed.
     pub fn lookup(installation: &Installation) -> Rc<TableStates> {
-        let (epoch, memberships) = (installation.epoch(), roles::memberships_epoch());
+        let (epoch, memberships_epoch) = (installation.epoch(), roles::memberships_epoch());
         STATES.with_borrow_mut(|states| {
-            let known = states
-                .as_ref()
-                .filter(|known| known.epoch == epoch && known.memberships == memberships);
-            match known {
-                Some(known) => Rc::clone(known),
+            let cached = states.as_ref().filter(|cached| {
+                cached.epoch == epoch && cached.memberships_epoch == memberships_epoch
+            });
+            match cached {
+                Some(cached) => Rc::clone(cached),
                 None => Rc::clone(states.insert(Rc::new(TableStates {
                     epoch,
-                    memberships,
+                    memberships_epoch,
                     account: OnceCell::new(),
                     history: OnceCell::new(),
                     secret: OnceCell::new(),
@@ -145,29 +146,29 @@ impl TableStates {
     }
 
     pub fn account(&self, installation: &Installation) -> Result<&TableState> {
-        Ok(cached(&self.account, installation.account()?))
+        Ok(get_or_read(&self.account, installation.account()?))
     }
 
     /// The state of `table`, which must be the attempt history table or the provider secret table.
     pub fn auxiliary(&self, table: TableRef) -> &TableState {
         match table.name {
-            SECRET => cached(&self.secret, table),
-            _ => cached(&self.history, table),
+            SECRET => get_or_read(&self.secret, table),
+            _ => get_or_read(&self.history, table),
         }
     }
 
     pub fn record(&self, installation: &Installation, table: RecordTable) -> Result<&TableState> {
         let relation = installation.record_table(table)?;
-        Ok(cached(self.record_cell(table), relation))
+        Ok(get_or_read(self.record_cell(table), relation))
     }
 
     /// Caches the states that a call on `table` needs. Returns false instead of waiting for a table lock.
     pub fn load_nowait(&self, installation: &Installation, table: RecordTable) -> Result<bool> {
         let load = |cell: &OnceCell<TableState>, relation: TableRef| {
             cell.get().is_some()
-                || locks::try_with_read_lock(relation.oid, || cached(cell, relation)).is_some()
+                || locks::try_with_read_lock(relation.oid, || get_or_read(cell, relation)).is_some()
         };
-        let references_account = layout::lookup(table).account_key.is_some();
+        let references_account = layout::lookup(table).references_account();
         Ok(
             load(self.record_cell(table), installation.record_table(table)?)
                 && (!references_account || load(&self.account, installation.account()?)),
@@ -185,12 +186,12 @@ impl TableStates {
     }
 }
 
-fn cached(known: &OnceCell<TableState>, relation: TableRef) -> &TableState {
-    if let Some(known) = known.get() {
-        return known;
+fn get_or_read(cell: &OnceCell<TableState>, relation: TableRef) -> &TableState {
+    if let Some(state) = cell.get() {
+        return state;
     }
-    let found = read(relation);
-    known.get_or_init(|| found)
+    let state = read(relation);
+    cell.get_or_init(|| state)
 }
 
 /// Compares a table with its installed definition, bypassing the cache. The table must be a record table, `account`,
@@ -199,31 +200,31 @@ pub fn read(relation: TableRef) -> TableState {
     let layout = LAYOUTS
         .into_iter()
         .find(|layout| layout.name == relation.name);
-    let found = inspect(relation, |table| {
-        if let Some(what) = table.obstacles().into_iter().next() {
-            return TableState::Altered(what);
+    let state = with_catalog(relation, |table| {
+        if let Some(obstacle) = table.obstacles().into_iter().next() {
+            return TableState::Altered(obstacle);
         }
         let numbers = match layout {
-            Some(layout) => of_records(table, relation.oid, layout),
-            None if relation.name == HISTORY.name => of_history(table),
-            None if relation.name == SECRET => of_secret(table),
-            None => of_account(table),
+            Some(layout) => check_record_table(table, relation.oid, layout),
+            None if relation.name == HISTORY.name => check_history_table(table),
+            None if relation.name == SECRET => check_secret_table(table),
+            None => check_account_table(table),
         };
         numbers.map_or_else(TableState::Extended, TableState::AsInstalled)
     });
-    found.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
+    state.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// Describes every difference between a table and its installed definition. `own_key` is the name of the table's
+/// Describes every difference between a table and its installed definition. `foreign_key` is the name of the table's
 /// foreign key to `account`, if it has one.
 pub fn changes(
     relation: TableRef,
-    own_key: Option<&str>,
+    foreign_key: Option<&str>,
     installed: &[TableObject],
 ) -> Vec<String> {
-    let changes = inspect(relation, |table| {
+    let changes = with_catalog(relation, |table| {
         let mut changes = table.obstacles();
-        changes.extend(layout::differences(&table.objects(own_key), installed));
+        changes.extend(layout::differences(&table.objects(foreign_key), installed));
         changes
     });
     changes.unwrap_or_default()
@@ -235,12 +236,13 @@ const DEPARSE_SETTINGS: [(&CStr, &CStr); 2] = [
     (c"quote_all_identifiers", c"off"),
 ];
 
-fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
+/// Passes a table's catalog entries to `inspect`. Returns `None` if the table has been dropped.
+fn with_catalog<T>(relation: TableRef, inspect: impl FnOnce(&CatalogTable) -> T) -> Option<T> {
     // Lock the table against concurrent DDL only while its catalog entries are read. Keeping the lock could violate the
     // order in which a call must lock its tables.
     locks::with_read_lock(relation.oid, || {
         setting::with(&DEPARSE_SETTINGS, || {
-            CatalogTable::open(relation.oid).map(|table| see(&table))
+            CatalogTable::open(relation.oid).map(|table| inspect(&table))
         })
     })
 }
@@ -248,61 +250,64 @@ fn inspect<T>(relation: TableRef, see: impl FnOnce(&CatalogTable) -> T) -> Optio
 /// A result whose error describes the table's first difference from its installed definition.
 type Eligible<T> = core::result::Result<T, String>;
 
+/// Fails with the first difference between the table's columns, indexes, constraints and triggers and `installed`.
 fn require_objects(
     table: &CatalogTable,
-    own_key: Option<&str>,
+    foreign_key: Option<&str>,
     installed: &[TableObject],
 ) -> Eligible<()> {
-    let changes = layout::differences(&table.objects(own_key), installed);
+    let changes = layout::differences(&table.objects(foreign_key), installed);
     changes.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// Returns the column numbers for direct access to a record table, or the reason why the table needs SQL.
-fn of_records(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
-    require_objects(table, layout.account_key, &layout::record_objects(layout))?;
+fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
+    require_objects(table, layout.foreign_key, &layout::record_objects(layout))?;
     let lease_index = layout.lease_index.as_ref().map(|index| {
         let columns = index.columns.map(|name| table.number(name));
         let found = btree_index(oid, index.name).map(|oid| (oid, columns));
         found.ok_or_else(|| format!("index \"{}\" was changed", index.name))
     });
     Ok(ColumnNumbers {
-        key: numbers(table, layout.key),
-        request: numbers(table, layout.request),
-        result: numbers(table, layout.result),
-        read: typed(table, layout.read()),
+        key: attnums(table, layout.key),
+        request: attnums(table, layout.request),
+        result: attnums(table, layout.result),
+        read: attnums_and_types(table, layout.lookup_columns()),
         created_at: table.number(layout.created_at.name),
-        read_attempt: typed(table, layout.read_attempt()),
-        attempt: numbers(table, layout.attempt.iter().chain(layout.others)),
+        read_attempt: attnums_and_types(table, layout.attempt_lookup_columns()),
+        attempt: attnums(table, layout.attempt.iter().chain(layout.others)),
         lease_index: lease_index.transpose()?,
     })
 }
 
-fn of_account(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+/// Returns the column numbers for direct access to `account`, or the reason why the table needs SQL.
+fn check_account_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     require_objects(table, None, &layout::account_objects())?;
     Ok(ColumnNumbers {
-        key: numbers(table, &ACCOUNT_COLUMNS[..1]),
-        read: typed(table, &ACCOUNT_COLUMNS[1..]),
+        key: attnums(table, &ACCOUNT_COLUMNS[..1]),
+        read: attnums_and_types(table, &ACCOUNT_COLUMNS[1..]),
         ..ColumnNumbers::default()
     })
 }
 
-fn of_history(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+/// Returns the column numbers for direct access to the attempt history, or the reason why the table needs SQL.
+fn check_history_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     require_objects(table, None, &layout::auxiliary_objects(&HISTORY))?;
     Ok(ColumnNumbers {
-        key: numbers(table, HISTORY.key),
-        result: numbers(table, HISTORY.others),
+        key: attnums(table, HISTORY.key),
+        result: attnums(table, HISTORY.others),
         ..ColumnNumbers::default()
     })
 }
 
 /// Checks the provider secret table. Direct access never writes it, so only the `secret` column must be unchanged.
-fn of_secret(table: &CatalogTable) -> Eligible<ColumnNumbers> {
+fn check_secret_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     let secret = layout::column_object(&SECRET_COLUMN);
     if !table.objects(None).contains(&secret) {
         return Err(format!("column \"{}\" was changed", SECRET_COLUMN.name));
     }
     Ok(ColumnNumbers {
-        read: typed(table, [&SECRET_COLUMN]),
+        read: attnums_and_types(table, [&SECRET_COLUMN]),
         ..ColumnNumbers::default()
     })
 }
@@ -320,15 +325,15 @@ fn btree_index(table: Oid, name: &str) -> Option<Oid> {
     }
 }
 
-fn numbers<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c Column>) -> Vec<i16> {
+fn attnums<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c Column>) -> Vec<i16> {
     let number = |column: &Column| table.number(column.name);
     columns.into_iter().map(number).collect()
 }
 
-fn typed<'c>(
+fn attnums_and_types<'c>(
     table: &CatalogTable,
     columns: impl IntoIterator<Item = &'c Column>,
 ) -> Vec<(i16, ColumnType)> {
-    let typed = |column: &Column| (table.number(column.name), column.kind);
-    columns.into_iter().map(typed).collect()
+    let describe = |column: &Column| (table.number(column.name), column.kind);
+    columns.into_iter().map(describe).collect()
 }

@@ -47,7 +47,8 @@ impl<T> IndexLookup<T> {
 
 impl OpenTable<'_> {
     /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
-    /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if the index is too new.
+    /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if the index is too new for the
+    /// snapshot, or if `extent` is [`Scan::ToEnd`] and a second row is visible.
     pub fn lookup<T>(
         &self,
         key: &[Value<'_>],
@@ -63,21 +64,21 @@ impl OpenTable<'_> {
         // `read` runs. The keys are in the order of the index columns. The guarded closures own nothing that needs
         // dropping; after an error, the abort of the (sub)transaction frees the resources.
         unsafe {
-            let (slot, found, is_ambiguous) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            let (slot, found, has_two_rows) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
                 // Advance the command counter, so that the snapshot sees earlier writes of the same statement.
                 unguarded::CommandCounterIncrement();
                 unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
                 let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
-                let is_ambiguous = uses_xact_snapshot
+                let has_two_rows = uses_xact_snapshot
                     && extent == Scan::ToEnd
                     && matches!(found, IndexLookup::Row(()))
                     && has_another_row(scan);
                 unguarded::index_endscan(scan);
-                (slot, found, is_ambiguous)
+                (slot, found, has_two_rows)
             });
-            let result = if is_ambiguous {
+            let result = if has_two_rows {
                 Direct::Declined
             } else {
                 Direct::Done(found.map(|()| read(slot)))
@@ -130,8 +131,8 @@ impl OpenTable<'_> {
         }
     }
 
-    /// Whether the planner would ignore the index, because it was built over HOT chains whose older rows, which this
-    /// transaction may still see, can have other keys.
+    /// Whether this transaction must not use the index, by the planner's rule for `indcheckxmin`. Such an index was
+    /// built over broken HOT chains, and can lack the keys of old row versions that this transaction still sees.
     fn is_index_too_new(&self) -> bool {
         // SAFETY: an open index has its row of pg_index in `rd_indextuple`, which `rd_index` points into.
         unsafe {

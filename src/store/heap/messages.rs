@@ -17,32 +17,30 @@ impl<'a> HeapAccess<'a> {
         subscriber: Text<'a>,
         message_ids: &[Text<'a>],
     ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
-        self.absent_ids.take();
+        self.absent_ids.take(); // Discards the result of the previous lookup.
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::AccessShareLock) else {
             return Direct::Declined;
         };
         let key = |&message_id: &Text<'a>| Identity::message(subscriber, message_id).key();
         let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
-        let found = open.lookup_many(&keys, |slot| unsafe {
+        let lookups = open.lookup_many(&keys, |slot| unsafe {
             (open.read(self.memory, slot), durability::xmin(slot))
         });
         let mut absent_ids = self.absent_ids.borrow_mut();
         *absent_ids = allocator::with_capacity(message_ids.len());
-        for (message_id, found) in message_ids.iter().zip(&found) {
+        for (message_id, found) in message_ids.iter().zip(&lookups) {
             if matches!(found, IndexLookup::NoEntry) {
                 absent_ids.push(message_id.bytes());
             }
         }
         // Keep the table open only if some message has no record, so that an insert follows. Otherwise the
         // application's effect may run next, and DDL in the effect would fail on an open table.
-        if found
-            .iter()
-            .any(|found| !matches!(found, IndexLookup::Row(_)))
-        {
-            self.record.set(Some(open.handle));
+        let has_record = |found: &IndexLookup<_>| matches!(found, IndexLookup::Row(_));
+        if !lookups.iter().all(has_record) {
+            self.record_handle.set(Some(open.handle));
         }
-        Direct::Done(found)
+        Direct::Done(lookups)
     }
 
     /// Whether the last [`HeapAccess::find_many`] found no index entry for this message ID.
@@ -62,44 +60,46 @@ impl<'a> HeapAccess<'a> {
             return Direct::Declined;
         };
         let insert = |message: &NewMessage<'a>| {
-            // SAFETY: the table is locked for writing, and `row_of` builds the row for it.
-            unsafe { write::insert_nowait(&open, &row_of(&open, subscriber, message)).won }
+            let row = message_values(&open, subscriber, message);
+            // SAFETY: the table is locked for writing, and `message_values` built the row for it.
+            unsafe { write::insert_nowait(&open, &row).is_inserted }
         };
         let inserted = allocator::collect(messages.take_while(insert));
-        self.release(RecordTable::Messages, open);
+        self.close_after_write(RecordTable::Messages, open);
         Direct::Done(inserted)
     }
 
-    /// Inserts the records of several messages, and returns whether each was inserted.
+    /// Inserts the records of several messages, and returns whether each was inserted. If the deadline is finite, never
+    /// waits for a key, and stops after the first conflict.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Direct<Vec<bool>> {
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
         };
-        let mut results = allocator::with_capacity(new.messages.len());
+        let mut inserted = allocator::with_capacity(new.messages.len());
         for message in new.messages {
-            let row = row_of(&open, new.subscriber, message);
-            // SAFETY: the table is locked for writing, and `row_of` built the row for it.
-            let inserted = unsafe {
+            let row = message_values(&open, new.subscriber, message);
+            // SAFETY: the table is locked for writing, and `message_values` built the row for it.
+            let result = unsafe {
                 if new.deadline.is_finite() {
                     write::insert_nowait(&open, &row)
                 } else {
                     write::insert(&open, &row, self.was_absent(message.message_id))
                 }
             };
-            results.push(inserted.won);
+            inserted.push(result.is_inserted);
             // Stop at a conflict: the caller must wait for this message ID before inserting a later one, or two batches
             // could deadlock.
-            if !inserted.won && new.deadline.is_finite() {
+            if !result.is_inserted && new.deadline.is_finite() {
                 break;
             }
         }
-        self.release(RecordTable::Messages, open);
-        Direct::Done(results)
+        self.close_after_write(RecordTable::Messages, open);
+        Direct::Done(inserted)
     }
 }
 
-/// The columns of a message's record. They do not depend on the deadline.
-fn row_of<'a>(
+/// Returns the values of a message's new record, with their attribute numbers. `record_values` ignores the deadline.
+fn message_values<'a>(
     open: &OpenTable<'_>,
     subscriber: Text<'a>,
     message: &NewMessage<'a>,

@@ -8,14 +8,14 @@ use pgrx::pg_sys::{self, Oid};
 
 /// An open table and its open primary key index.
 #[derive(Clone, Copy)]
-struct Pair {
+struct Relations {
     table: pg_sys::Relation,
     index: pg_sys::Relation,
 }
 
-/// Owns a [`Pair`], which is closed by [`close`] or on drop.
+/// Owns [`Relations`], which are closed by [`close`] or on drop.
 pub struct Handle {
-    pair: Pair,
+    relations: Relations,
     /// The strongest lock mode that was requested on the table.
     lock: u32,
 }
@@ -26,28 +26,28 @@ impl Drop for Handle {
         if !std::thread::panicking() {
             // SAFETY: the table and its index are still open. The only other code that closes them is the function
             // `close` below, which calls `mem::forget` on the handle, so that this destructor does not run.
-            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| self.pair.close(self.lock)) };
+            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| self.relations.close(self.lock)) };
         }
     }
 }
 
 /// Closes up to two tables under a single `pg_guard_ffi_boundary`, which is cheaper than dropping each handle.
 pub fn close(handles: [Option<Handle>; 2]) {
-    let pairs = handles.map(|handle| {
+    let to_close = handles.map(|handle| {
         handle.map(|handle| {
-            let (pair, lock) = (handle.pair, handle.lock);
+            let (relations, lock) = (handle.relations, handle.lock);
             core::mem::forget(handle);
-            (pair, lock)
+            (relations, lock)
         })
     });
-    if pairs.iter().all(Option::is_none) {
+    if to_close.iter().all(Option::is_none) {
         return;
     }
-    // SAFETY: `Handle::open` opened each pair. Its handle was forgotten above, so `Drop` cannot close it again.
+    // SAFETY: `Handle::open` opened these relations. Their handles were forgotten, so `Drop` cannot close them again.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            for (pair, lock) in pairs.into_iter().flatten() {
-                pair.close(lock);
+            for (relations, lock) in to_close.into_iter().flatten() {
+                relations.close(lock);
             }
         });
     }
@@ -60,38 +60,39 @@ pub struct Opened {
     pub waited: bool,
 }
 
-impl Pair {
+impl Relations {
     /// Closes the table and its index. The table stays locked until the transaction ends. If the table was opened for
     /// writing, the index stays locked too, so that later calls in the transaction need not lock it again. If it was
     /// opened for reading, the index lock is released: REINDEX locks the table before the index, and would deadlock
     /// with a call that holds the index lock and then locks the table for writing.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`, at most once for each pair.
+    /// Called inside `pg_guard_ffi_boundary`, at most once for each table that was opened.
     unsafe fn close(self, lock: u32) {
-        let release = if lock < pg_sys::RowExclusiveLock {
+        let index_lock_to_release = if lock < pg_sys::RowExclusiveLock {
             pg_sys::AccessShareLock
         } else {
             pg_sys::NoLock
         };
         // SAFETY: `Handle::open` opened both relations, and they have not been closed.
         unsafe {
-            unguarded::index_close(self.index, release as i32);
+            unguarded::index_close(self.index, index_lock_to_release as i32);
             unguarded::relation_close(self.table, pg_sys::NoLock as i32);
         }
     }
 }
 
 impl Handle {
-    /// Closes the table, and releases the lock on its index even if the table was opened for writing.
+    /// Closes the table, and releases the lock on its index even if the table was opened for writing. The destructor
+    /// does both, because it now treats the table as opened for reading.
     pub fn close_and_unlock_index(mut self) {
         self.lock = pg_sys::AccessShareLock;
     }
 
-    /// Locks and opens a table with its primary key index. `stored` is a handle of the same table from an earlier step
-    /// of the call, and is reused if possible. Returns `None` if the table was dropped or has no primary key.
-    pub fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<Opened> {
-        let stored = match stored {
+    /// Locks and opens a table with its primary key index. `previous` is a handle of the same table from an earlier
+    /// step of the call, and is reused if possible. Returns `None` if the table was dropped or has no primary key.
+    pub fn open(oid: Oid, lock: u32, previous: Option<Self>) -> Option<Opened> {
+        let previous = match previous {
             Some(handle) if handle.lock >= lock => {
                 return Some(Opened {
                     handle,
@@ -99,41 +100,42 @@ impl Handle {
                 })
             }
             Some(handle) => {
-                let pair = handle.pair;
+                let relations = handle.relations;
                 core::mem::forget(handle);
-                Some(pair)
+                Some(relations)
             }
             None => None,
         };
         // SAFETY: the table is locked before it is opened, and is closed by the handle or by the abort of the
         // (sub)transaction. The guarded closure owns nothing that needs dropping.
         let opened =
-            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| Pair::open(oid, lock, stored)) };
-        opened.map(|(pair, waited)| Opened {
-            handle: Handle { pair, lock },
+            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| Relations::open(oid, lock, previous)) };
+        opened.map(|(relations, waited)| Opened {
+            handle: Handle { relations, lock },
             waited,
         })
     }
 }
 
-impl Pair {
+impl Relations {
     /// Locks and opens a table with its primary key index, and also returns whether it waited for the lock.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`. If `stored` is given, it is table `oid`, already open with a weaker lock.
-    /// The caller must not use `stored` afterwards.
-    unsafe fn open(oid: Oid, lock: u32, stored: Option<Self>) -> Option<(Self, bool)> {
+    /// Called inside `pg_guard_ffi_boundary`. If `previous` is given, it is table `oid`, already open with a weaker
+    /// lock. The caller must not use `previous` afterwards.
+    unsafe fn open(oid: Oid, lock: u32, previous: Option<Self>) -> Option<(Self, bool)> {
         let (access_share, no_lock) = (pg_sys::AccessShareLock as i32, pg_sys::NoLock as i32);
-        // SAFETY: the caller provides the error boundary and transfers ownership of `stored`. The table is locked
+        // SAFETY: the caller provides the error boundary and transfers ownership of `previous`. The table is locked
         // before it is opened.
         unsafe {
-            let at_once = unguarded::ConditionalLockRelationOid(oid, lock as i32);
-            if let Some(pair) = stored.filter(|_| at_once) {
-                return Some((pair, false));
+            let is_granted = unguarded::ConditionalLockRelationOid(oid, lock as i32);
+            if let Some(relations) = previous.filter(|_| is_granted) {
+                return Some((relations, false));
             }
-            if !at_once {
-                if let Some(pair) = stored {
-                    pair.close(pg_sys::AccessShareLock);
+            if !is_granted {
+                // Release the index's lock before waiting for the table, or this call could deadlock with REINDEX.
+                if let Some(relations) = previous {
+                    relations.close(pg_sys::AccessShareLock);
                 }
                 unguarded::LockRelationOid(oid, lock as i32);
             }
@@ -142,13 +144,13 @@ impl Pair {
             if table.is_null() {
                 return None;
             }
-            let key = compat::primary_key(table);
-            if key == Oid::INVALID {
+            let index_oid = compat::primary_key(table);
+            if index_oid == Oid::INVALID {
                 unguarded::relation_close(table, no_lock);
                 return None;
             }
-            let index = unguarded::index_open(key, access_share);
-            Some((Pair { table, index }, !at_once))
+            let index = unguarded::index_open(index_oid, access_share);
+            Some((Relations { table, index }, !is_granted))
         }
     }
 }
@@ -161,11 +163,11 @@ pub struct OpenTable<'s> {
 
 impl OpenTable<'_> {
     pub fn table(&self) -> pg_sys::Relation {
-        self.handle.pair.table
+        self.handle.relations.table
     }
 
     pub fn index(&self) -> pg_sys::Relation {
-        self.handle.pair.index
+        self.handle.relations.index
     }
 
     /// Copies a fetched row's lookup columns (`ColumnNumbers::read`) into `memory`.
@@ -222,10 +224,8 @@ pub unsafe fn read<'a>(
     // SAFETY: the caller guarantees the attribute numbers and types, and the row is first deformed up to the highest of
     // them.
     unsafe {
-        deform(
-            slot,
-            columns.iter().map(|column| column.0).max().unwrap_or(0),
-        );
+        let last = columns.iter().map(|&(number, _)| number).max();
+        deform(slot, last.unwrap_or(0));
         let value = |&(number, kind): &(i16, ColumnType)| {
             let index = number as usize - 1;
             if *(*slot).tts_isnull.add(index) {

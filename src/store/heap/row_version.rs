@@ -18,7 +18,7 @@ pub unsafe fn lock_latest<T>(
 ) -> Option<T> {
     let flags = pg_sys::TUPLE_LOCK_FLAG_FIND_LAST_VERSION;
     // SAFETY: the caller guarantees a row at `tid`.
-    unsafe { lock(open.table(), tid, mode, flags, read) }
+    unsafe { lock_tuple(open.table(), tid, mode, flags, read) }
 }
 
 /// Locks a row version as `FOR KEY SHARE` does above READ COMMITTED. Returns false if a committed update or deletion
@@ -32,7 +32,7 @@ pub unsafe fn lock_for_key_share(table: pg_sys::Oid, tid: &ItemPointerData) -> b
     // SAFETY: the caller guarantees the lock, and a row at `tid`. After an error, the abort closes the table.
     unsafe {
         let table = pg_sys::relation_open(table, pg_sys::NoLock as i32);
-        let is_locked = lock(table, tid, mode, flags, |_| ()).is_some();
+        let is_locked = lock_tuple(table, tid, mode, flags, |_| ()).is_some();
         pg_sys::relation_close(table, pg_sys::NoLock as i32);
         is_locked
     }
@@ -42,26 +42,26 @@ pub unsafe fn lock_for_key_share(table: pg_sys::Oid, tid: &ItemPointerData) -> b
 ///
 /// # Safety
 /// The table is open, and `tid` points to one of its rows.
-unsafe fn lock<T>(
+unsafe fn lock_tuple<T>(
     table: pg_sys::Relation,
     tid: &ItemPointerData,
     mode: pg_sys::LockTupleMode::Type,
     flags: u32,
     read: impl FnOnce(*mut TupleTableSlot) -> T,
 ) -> Option<T> {
-    let mut at = *tid;
+    let mut tid_copy = *tid;
     // SAFETY: the caller guarantees a row at `tid`, and the slot has the type that the access method requires. The
     // guarded closure owns nothing that needs dropping.
     unsafe {
-        let lock = (*(*table).rd_tableam).tuple_lock?;
+        let tuple_lock = (*(*table).rd_tableam).tuple_lock?;
         let (slot, result) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
             let mut failure = pg_sys::TM_FailureData::default();
             let command = unguarded::GetCurrentCommandId(false);
             unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
-            let result = lock(
+            let result = tuple_lock(
                 table,
-                &mut at,
+                &mut tid_copy,
                 unguarded::GetActiveSnapshot(),
                 slot,
                 command,
@@ -90,7 +90,7 @@ pub unsafe fn fetch_version<T>(
     read: impl FnOnce(*mut TupleTableSlot) -> T,
 ) -> Option<T> {
     let table = open.table();
-    let mut at = *tid;
+    let mut tid_copy = *tid;
     // SAFETY: the table lock prevents truncation, so the block exists; the access method checks the offset. The
     // guarded closure owns nothing that needs dropping.
     unsafe {
@@ -99,8 +99,8 @@ pub unsafe fn fetch_version<T>(
             let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
             // Use SnapshotSelf, which hides a row version that this transaction has already updated. Updating that
             // version again would raise an error.
-            let own = &raw mut pg_sys::SnapshotSelfData;
-            let found = fetch(table, &mut at, own, slot);
+            let snapshot = &raw mut pg_sys::SnapshotSelfData;
+            let found = fetch(table, &mut tid_copy, snapshot, slot);
             (slot, found)
         });
         let value = found.then(|| read(slot));

@@ -18,9 +18,9 @@ const MAX_INDEX_COLUMNS: usize = 4;
 pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
 /// The outcome of an insert.
-pub struct Inserted {
-    /// Whether the row was inserted; false if its key is taken.
-    pub won: bool,
+pub struct InsertResult {
+    /// False if the key is taken.
+    pub is_inserted: bool,
     /// False if the insert certainly did not wait. True if it ran the conflict check, which can wait for another
     /// transaction.
     pub waited: bool,
@@ -34,24 +34,27 @@ pub struct Inserted {
 pub unsafe fn insert(
     open: &OpenTable<'_>,
     columns: ColumnValues<'_, '_>,
-    was_absent: bool,
-) -> Inserted {
+    mut was_absent: bool,
+) -> InsertResult {
     let mut waited = false;
-    let mut was_absent = was_absent;
-    loop {
+    let is_inserted = loop {
         pg_sys::check_for_interrupts!();
         if !was_absent {
             waited = true;
             // SAFETY: the caller guarantees the lock, and that the columns fit.
             if !unsafe { contention::is_key_free(open, columns) } {
-                return Inserted { won: false, waited };
+                break false;
             }
         }
         // SAFETY: the caller guarantees the lock, and that the columns fit.
-        if unsafe { speculate(open, columns) } {
-            return Inserted { won: true, waited };
+        if unsafe { insert_speculative(open, columns) } {
+            break true;
         }
         was_absent = false;
+    };
+    InsertResult {
+        is_inserted,
+        waited,
     }
 }
 
@@ -59,11 +62,11 @@ pub unsafe fn insert(
 ///
 /// # Safety
 /// As for [`insert`].
-pub unsafe fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> Inserted {
+pub unsafe fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> InsertResult {
     pg_sys::check_for_interrupts!();
-    Inserted {
+    InsertResult {
         // SAFETY: the caller guarantees the lock, and that the columns fit.
-        won: unsafe { speculate(open, columns) },
+        is_inserted: unsafe { insert_speculative(open, columns) },
         waited: false,
     }
 }
@@ -75,43 +78,37 @@ pub unsafe fn insert_nowait(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>)
 ///
 /// # Safety
 /// As for [`insert`].
-unsafe fn speculate(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
+unsafe fn insert_speculative(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>) -> bool {
     late_commit::note_write();
     let (table, index) = (open.table(), open.index());
     // SAFETY: the table is locked for writing, the index is locked before its entry is inserted, and the slot has the
     // table's descriptor. The guarded closure owns nothing that needs dropping.
     unsafe {
-        let access = (*table).rd_tableam;
+        let table_am = (*table).rd_tableam;
         let (Some(insert), Some(complete)) = (
-            (*access).tuple_insert_speculative,
-            (*access).tuple_complete_speculative,
+            (*table_am).tuple_insert_speculative,
+            (*table_am).tuple_complete_speculative,
         ) else {
             return false;
         };
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-            let slot = row(table, core::ptr::null_mut(), columns);
-            let transaction = unguarded::GetCurrentTransactionId();
-            let token = unguarded::SpeculativeInsertionLockAcquire(transaction);
+            let slot = build_slot(table, core::ptr::null_mut(), columns);
+            let xid = unguarded::GetCurrentTransactionId();
+            let token = unguarded::SpeculativeInsertionLockAcquire(xid);
             let command = unguarded::GetCurrentCommandId(true);
             insert(table, slot, command, 0, core::ptr::null_mut(), token);
-            let won = insert_entry(
-                table,
-                index,
-                &open.columns.key,
-                slot,
-                IndexUniqueCheck::UNIQUE_CHECK_PARTIAL,
-                false,
-            );
-            complete(table, slot, token, won);
-            unguarded::SpeculativeInsertionLockRelease(transaction);
-            if won {
+            let (key, check) = (&open.columns.key, IndexUniqueCheck::UNIQUE_CHECK_PARTIAL);
+            let is_inserted = insert_index_entry(table, index, key, slot, check, false);
+            complete(table, slot, token, is_inserted);
+            unguarded::SpeculativeInsertionLockRelease(xid);
+            if is_inserted {
                 insert_lease_entry(open, slot);
             }
             unguarded::ExecDropSingleTupleTableSlot(slot);
             // Advance the command counter, so that the next lookup sees the new row.
             unguarded::CommandCounterIncrement();
-            won
+            is_inserted
         })
     }
 }
@@ -126,12 +123,13 @@ pub unsafe fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>)
     // that needs dropping.
     unsafe {
         pg_sys::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-        let slot =
-            pg_sys::ffi::pg_guard_ffi_boundary(|| row(table, core::ptr::null_mut(), columns));
+        let slot = pg_sys::ffi::pg_guard_ffi_boundary(|| {
+            build_slot(table, core::ptr::null_mut(), columns)
+        });
         pg_sys::simple_table_tuple_insert(table, slot);
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let check = IndexUniqueCheck::UNIQUE_CHECK_YES;
-            insert_entry(table, index, &open.columns.key, slot, check, false);
+            insert_index_entry(table, index, &open.columns.key, slot, check, false);
             unguarded::ExecDropSingleTupleTableSlot(slot);
             unguarded::CommandCounterIncrement();
         });
@@ -144,7 +142,7 @@ pub unsafe fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>)
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The table is open, `from` is null or holds one of its rows, and the column
 /// values [fit](ColumnValues) it and outlive the slot.
-unsafe fn row(
+unsafe fn build_slot(
     table: pg_sys::Relation,
     from: *mut TupleTableSlot,
     columns: ColumnValues<'_, '_>,
@@ -181,11 +179,12 @@ unsafe fn row(
 }
 
 /// Adds an index entry for a row. With `UNIQUE_CHECK_PARTIAL`, returns false if another row might have the same key.
+/// `is_unchanged` is PostgreSQL's hint `indexUnchanged`: the row is a new version with the same indexed values.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The table and its B-tree index on `columns` are locked for writing. The slot
 /// holds a row that was stored in the table, and none of `columns` is NULL.
-unsafe fn insert_entry(
+unsafe fn insert_index_entry(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
     columns: &[i16],
@@ -230,7 +229,7 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
         if !*(*slot).tts_isnull.add(lease_until as usize - 1) {
             let index = unguarded::index_open(index, pg_sys::RowExclusiveLock as i32);
             let check = IndexUniqueCheck::UNIQUE_CHECK_NO;
-            insert_entry(open.table(), index, &columns, slot, check, false);
+            insert_index_entry(open.table(), index, &columns, slot, check, false);
             unguarded::index_close(index, pg_sys::NoLock as i32);
         }
     }
@@ -267,20 +266,15 @@ pub unsafe fn update(
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::CheckCmdReplicaIdentity(table, pg_sys::CmdType::CMD_UPDATE);
-            let slot = row(table, from, columns);
+            let slot = build_slot(table, from, columns);
             let command = unguarded::GetCurrentCommandId(true);
             let updated = compat::update(table, tid, slot, command);
             if updated.result == pg_sys::TM_Result::TM_Ok {
                 if updated.update_indexes {
                     unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-                    insert_entry(
-                        table,
-                        index,
-                        &open.columns.key,
-                        slot,
-                        IndexUniqueCheck::UNIQUE_CHECK_YES,
-                        true,
-                    );
+                    let (key, check) = (&open.columns.key, IndexUniqueCheck::UNIQUE_CHECK_YES);
+                    let is_key_unchanged = true;
+                    insert_index_entry(table, index, key, slot, check, is_key_unchanged);
                     insert_lease_entry(open, slot);
                 }
                 unguarded::CommandCounterIncrement();
@@ -310,21 +304,22 @@ mod contention {
         // (sub)transaction. Zeroing the `ResultRelInfo` and setting its node tag is equivalent to `makeNode`. The table
         // is locked for writing.
         unsafe {
-            let slot =
-                pg_sys::ffi::pg_guard_ffi_boundary(|| row(table, core::ptr::null_mut(), columns));
-            let state = pg_sys::CreateExecutorState();
-            let before = pg_sys::MemoryContextSwitchTo((*state).es_query_cxt);
+            let slot = pg_sys::ffi::pg_guard_ffi_boundary(|| {
+                build_slot(table, core::ptr::null_mut(), columns)
+            });
+            let estate = pg_sys::CreateExecutorState();
+            let old_context = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
             let info =
                 pg_sys::palloc0(size_of::<pg_sys::ResultRelInfo>()).cast::<pg_sys::ResultRelInfo>();
             (*info).type_ = pg_sys::NodeTag::T_ResultRelInfo;
             pg_sys::InitResultRelInfo(info, table, 1, core::ptr::null_mut(), 0);
             pg_sys::ExecOpenIndices(info, true);
-            let key = (*open.index()).rd_id;
-            let arbiters = pg_sys::lappend_oid(core::ptr::null_mut(), key);
-            pg_sys::MemoryContextSwitchTo(before);
-            let is_free = compat::is_key_free(info, slot, state, arbiters);
+            let index_oid = (*open.index()).rd_id;
+            let arbiters = pg_sys::lappend_oid(core::ptr::null_mut(), index_oid);
+            pg_sys::MemoryContextSwitchTo(old_context);
+            let is_free = compat::is_key_free(info, slot, estate, arbiters);
             pg_sys::ExecCloseIndices(info);
-            pg_sys::FreeExecutorState(state);
+            pg_sys::FreeExecutorState(estate);
             pg_sys::ExecDropSingleTupleTableSlot(slot);
             is_free
         }

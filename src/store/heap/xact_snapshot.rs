@@ -14,7 +14,7 @@ use pgrx::pg_sys;
 
 /// The executor's error for a row that another transaction has changed since the snapshot. `change` is "update" or
 /// "delete".
-pub fn concurrent(change: &str) -> Error {
+pub fn serialization_failure(change: &str) -> Error {
     let message = format!("could not serialize access due to concurrent {change}");
     Error::Reported(Box::new(ErrorReport::new("40001", message)))
 }
@@ -22,7 +22,7 @@ pub fn concurrent(change: &str) -> Error {
 /// A record that [`HeapAccess::insert_new_key`] has inserted.
 pub struct InsertedRecord {
     pub created_at: i64,
-    /// Whether an INSERT would have fired the foreign key's trigger, which the caller must then stand in for.
+    /// Whether an INSERT would have fired the foreign key's trigger, whose check the caller must then perform.
     pub needs_key_check: bool,
 }
 
@@ -35,7 +35,7 @@ impl<'a> HeapAccess<'a> {
         let created_at = late_commit::now();
         let row = open.columns.record_values(new, created_at);
         // SAFETY: the table is locked for writing, and `record_values` built the row for it.
-        let is_inserted = unsafe { write::insert_nowait(&open, &row) }.won;
+        let is_inserted = unsafe { write::insert_nowait(&open, &row) }.is_inserted;
         // In an unaltered table, the only trigger on INSERT is that of the foreign key.
         let needs_key_check = open.has_enabled_insert_trigger();
         // An INSERT releases its locks on the index, so that ALTER INDEX does not wait for the transaction.
@@ -66,12 +66,13 @@ impl<'a> HeapAccess<'a> {
         drop(open);
         let tid = match found {
             Direct::Done(IndexLookup::Row(tid)) => tid,
-            found => return Ok(found.map(|_| false)),
+            Direct::Done(_) => return Ok(Direct::Done(false)),
+            Direct::Declined => return Ok(Direct::Declined),
         };
         let account = self.installation.account()?.oid;
         // SAFETY: the table stays locked, and the transaction's snapshot keeps the row at its TID.
         if !unsafe { row_version::lock_for_key_share(account, &tid) } {
-            return Err(concurrent("update"));
+            return Err(serialization_failure("update"));
         }
         Ok(Direct::Done(true))
     }
@@ -83,18 +84,18 @@ impl OpenTable<'_> {
         // SAFETY: the table is open, and `trigdesc` is null or has `numtriggers` elements. No catalog lookup, which
         // could rebuild it, happens meanwhile.
         unsafe {
-            let Some(description) = (*self.table()).trigdesc.as_ref() else {
+            let Some(trigger_desc) = (*self.table()).trigdesc.as_ref() else {
                 return false;
             };
-            let in_this_role = match pg_sys::SessionReplicationRole as u32 {
+            let firing_mode = match pg_sys::SessionReplicationRole as u32 {
                 pg_sys::SESSION_REPLICATION_ROLE_REPLICA => pg_sys::TRIGGER_FIRES_ON_REPLICA,
                 _ => pg_sys::TRIGGER_FIRES_ON_ORIGIN,
             };
-            let count = description.numtriggers as usize;
-            let triggers = core::slice::from_raw_parts(description.triggers, count);
+            let count = trigger_desc.numtriggers as usize;
+            let triggers = core::slice::from_raw_parts(trigger_desc.triggers, count);
             triggers.iter().any(|trigger| {
                 trigger.tgtype as u32 & pg_sys::TRIGGER_TYPE_INSERT != 0
-                    && [in_this_role, pg_sys::TRIGGER_FIRES_ALWAYS]
+                    && [firing_mode, pg_sys::TRIGGER_FIRES_ALWAYS]
                         .contains(&(trigger.tgenabled as u8))
             })
         }

@@ -57,15 +57,15 @@ pub static HISTORY: AuxiliaryTable = AuxiliaryTable {
     )],
 };
 
-/// The history columns that make up a `HistoryEntry`.
-pub fn entry() -> impl Iterator<Item = &'static Column> {
+/// The history columns that make up a `HistoryEntry`: the five from `event` to `happened_at`, and then `entry_id`.
+pub fn history_entry_columns() -> impl Iterator<Item = &'static Column> {
     HISTORY.others[..5].iter().chain(HISTORY.key.last())
 }
 
 /// The installed columns, index and triggers of a table.
 pub fn auxiliary_objects(table: &AuxiliaryTable) -> Vec<TableObject> {
     let columns = table.key.iter().chain(table.others);
-    let mut objects = super::keyed(columns, table.primary_key, table.key);
+    let mut objects = super::columns_and_primary_key(columns, table.primary_key, table.key);
     let triggers = table.triggers.iter();
     objects.extend(triggers.map(|(name, function)| TableObject::new("trigger", *name, *function)));
     objects

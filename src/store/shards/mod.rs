@@ -47,9 +47,13 @@ impl<'a> Store<'a> {
         );
         let shard = match action {
             Action::Purge(PurgeAction::PurgeShards | PurgeAction::PurgeUnfinished) => {
-                self.lock_for_purge(arguments).map(|()| None)?
+                self.lock_for_purge(arguments)?;
+                None
             }
-            Action::ForgetRequests => self.lock_for_erasure(arguments).map(|()| None)?,
+            Action::ForgetRequests => {
+                self.lock_for_erasure(arguments)?;
+                None
+            }
             Action::Attempt(AttemptAction::ListStaleOnShards) => {
                 self.lock_shard(table, &[], is_read)?
             }
@@ -72,6 +76,7 @@ impl<'a> Store<'a> {
     /// shards directly instead of through [`Store`], so `on_shards` does not lock them.
     pub fn prepare_import(&self, identity: Identity<'a>) -> Result<()> {
         let table = self.installation.record_table(identity.table())?;
+        // Without a key, `lock_shard` locks all shards. With the key, it also checks the connection to its shard.
         self.lock_shard(table, &[], false)?;
         self.lock_shard(table, identity.key().values(), false)
             .map(drop)
@@ -90,7 +95,7 @@ impl<'a> Store<'a> {
             return Ok(None);
         }
         let key = ShardKey::from_arguments(table, identity.key().values());
-        let shard = key.map(|key| self.shard_of(table, key)).transpose()?;
+        let shard = key.map(|key| self.shard_id(table, key)).transpose()?;
         let schema = self.memory.text(self.installation.schema.as_bytes());
         let parts = parts.map(|part| self.memory.text(part));
         Ok(roles::as_owner(table.owner, || {
@@ -98,11 +103,12 @@ impl<'a> Store<'a> {
         }))
     }
 
+    /// Whether the table is distributed by a key column. A table without key columns is only ever replicated.
     fn has_shards(&self, table: TableRef) -> bool {
         self.installation.is_distributed(table) && !key_columns(table).is_empty()
     }
 
-    fn must_lock(&self, table: TableRef) -> bool {
+    fn must_lock_shards(&self, table: TableRef) -> bool {
         self.installation.is_cluster_worker()
             && self.has_shards(table)
             && self.may_write
@@ -117,13 +123,14 @@ impl<'a> Store<'a> {
         arguments: &[Value<'a>],
         is_read: bool,
     ) -> Result<Option<i64>> {
-        if !self.must_lock(table) {
+        if !self.must_lock_shards(table) {
             return Ok(None);
         }
         let Some(key) = ShardKey::from_arguments(table, arguments) else {
-            return self.lock_all_shards(table).map(|()| None);
+            self.lock_all_shards(table)?;
+            return Ok(None);
         };
-        let mut shard = self.shard_of(table, key)?;
+        let mut shard = self.shard_id(table, key)?;
         // In a call that another node has delegated to this one, reading a local shard uses no connection that a shard
         // move could make stale. Skip the lock, so that replays can continue while a shard move blocks writes.
         if is_read && citus::is_internal_session() && is_local(shard) {
@@ -132,15 +139,12 @@ impl<'a> Store<'a> {
         loop {
             let epoch = extension::epoch();
             let lock = format!("SELECT FROM (SELECT $1) AS s (shardid), {LOCK}");
-            self.as_shard_owner(
-                table,
-                lock,
-                &[(Value::Bigint(shard), ColumnType::Bigint)],
-                &[],
-            )?;
-            // Look up the shard again, because a move or split may have finished while we waited for the lock. The
+            let shard_argument = [(Value::Bigint(shard), ColumnType::Bigint)];
+            self.select_as_owner(table, lock, &shard_argument, &[])?;
+            // Look up the shard again, because a move or split may have finished during the wait for the lock. The
             // lookup also processes the resulting cache invalidations.
-            let locked = core::mem::replace(&mut shard, self.shard_of(table, key)?);
+            let locked = shard;
+            shard = self.shard_id(table, key)?;
             if locked == shard && epoch == extension::epoch() {
                 break;
             }
@@ -152,7 +156,8 @@ impl<'a> Store<'a> {
     /// Locks all shards of the table that a purge statement reads. The first of `arguments` is that table's OID.
     fn lock_for_purge(&self, arguments: &[Value<'a>]) -> Result<()> {
         let mut tables = self.installation.distributed_tables();
-        match tables.find(|&table| arguments.first() == Some(&table_argument(table).0)) {
+        let is_purged = |&table: &TableRef| arguments.first() == Some(&table_argument(table).0);
+        match tables.find(is_purged) {
             Some(table) => self.lock_shard(table, &[], false).map(drop),
             None => Ok(()),
         }
@@ -177,11 +182,12 @@ impl<'a> Store<'a> {
             "SELECT FROM (SELECT shardid FROM pg_catalog.pg_dist_shard
                            WHERE logicalrelid OPERATOR(pg_catalog.=) $1::pg_catalog.oid ORDER BY shardid) AS s, {LOCK}"
         );
-        self.as_shard_owner(table, text, &[table_argument(table)], &[])
+        self.select_as_owner(table, text, &[table_argument(table)], &[])
             .map(drop)
     }
 
-    fn shard_of(&self, table: TableRef, key: ShardKey<'a>) -> Result<i64> {
+    /// Returns the ID of the shard that holds `key`. Fails with 40001 if Citus finds none.
+    fn shard_id(&self, table: TableRef, key: ShardKey<'a>) -> Result<i64> {
         // Plans are cached by their text, but the key's type differs between tables. The trailing SQL comment names the
         // type, so that each type gets a separate plan.
         let text = format!(
@@ -189,7 +195,7 @@ impl<'a> Store<'a> {
             key.kind
         );
         let arguments = [table_argument(table), (key.value, key.kind)];
-        let shard = self.as_shard_owner(table, text, &arguments, &[ColumnType::Bigint])?;
+        let shard = self.select_as_owner(table, text, &arguments, &[ColumnType::Bigint])?;
         shard.ok_or(Error::Serialization)
     }
 
@@ -206,21 +212,17 @@ impl<'a> Store<'a> {
               WHERE {2} OPERATOR(pg_catalog.=) $1 AND pg_catalog.pg_backend_pid() OPERATOR(pg_catalog.=) 0",
             quoted(schema), table.name, key.column
         );
-        match self.select_number(
-            table,
-            text,
-            &[(key.value, key.kind)],
-            &[ColumnType::Bigint; 2],
-        )? {
+        let arguments = [(key.value, key.kind)];
+        match self.select_first_value(table, text, &arguments, &[ColumnType::Bigint; 2])? {
             Some(group) if citus::groups_of_shard(shard).contains(&group) => Ok(()),
             _ => Err(Error::Serialization),
         }
     }
 
+    /// Chooses the target of the zero-row insert that forces two-phase commit. The coordinator uses the provider secret
+    /// table: it is a reference table, so no shard move can delay the commit. A worker cannot lock a reference table
+    /// without contacting another node, so it uses `written`, the table that the call has written.
     fn empty_insert(&self, written: TableRef) -> EmptyInsert {
-        // Choose the target of the zero-row insert that forces two-phase commit. On the coordinator, use the provider
-        // secret table: it is a reference table, so no shard move can delay the commit. A worker cannot lock a
-        // reference table without contacting another node, so it uses the table that was written.
         let secret = self.installation.secret().ok();
         match secret.filter(|&secret| self.installation.is_distributed(secret)) {
             Some(secret) if !self.installation.is_cluster_worker() => EmptyInsert {
@@ -234,7 +236,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    fn as_shard_owner(
+    fn select_as_owner(
         &self,
         table: TableRef,
         text: String,
@@ -242,12 +244,12 @@ impl<'a> Store<'a> {
         result_types: &[ColumnType],
     ) -> Result<Option<i64>> {
         roles::as_owner(table.owner, || {
-            self.select_number(table, text, arguments, result_types)
+            self.select_first_value(table, text, arguments, result_types)
         })
     }
 
-    /// Runs a query, and returns the first column of its first row.
-    fn select_number(
+    /// Runs a query with the latest snapshot, and returns the `bigint` in the first column of its first row, if any.
+    fn select_first_value(
         &self,
         table: TableRef,
         text: String,
@@ -271,6 +273,7 @@ impl<'a> Store<'a> {
     }
 }
 
+/// The table's OID as a query argument, with its type.
 fn table_argument(table: TableRef) -> (Value<'static>, ColumnType) {
     (Value::Bigint(table.oid.to_u32().into()), ColumnType::Bigint)
 }

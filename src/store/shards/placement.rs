@@ -14,57 +14,56 @@ use std::collections::HashMap;
 /// The session's cache of shard metadata. A shard move sends a cache invalidation for its table, which changes
 /// [`extension::epoch`] and thereby clears this cache.
 #[derive(Default)]
-struct Known {
+struct ShardCache {
     epoch: u64,
-    columns: HashMap<Oid, Option<usize>>,
+    distribution_columns: HashMap<Oid, Option<usize>>,
     is_local: HashMap<i64, bool>,
+    /// The roles and shards whose connection has been checked.
     checked: HashMap<(Oid, i64), ()>,
 }
 
 thread_local! {
-    static KNOWN: RefCell<Known> = RefCell::default();
+    static CACHE: RefCell<ShardCache> = RefCell::default();
 }
 
-/// Returns the cached value for `key`, or computes it with `find`. The result is not cached if an invalidation arrives
-/// during `find`.
-fn cached<K: Eq + Hash, V: Copy, E>(
-    map: fn(&mut Known) -> &mut HashMap<K, V>,
+/// Returns the value for `key` from the map that `select_map` picks, or calls `compute` and caches its result. The
+/// result is not cached if an invalidation arrives during `compute`.
+fn get_or_compute<K: Eq + Hash, V: Copy, E>(
+    select_map: fn(&mut ShardCache) -> &mut HashMap<K, V>,
     key: K,
-    find: impl FnOnce() -> Result<V, E>,
+    compute: impl FnOnce() -> Result<V, E>,
 ) -> Result<V, E> {
     let epoch = extension::epoch();
-    let stored = KNOWN.with_borrow_mut(|known| {
-        if known.epoch != epoch {
-            *known = Known {
+    let cached = CACHE.with_borrow_mut(|cache| {
+        if cache.epoch != epoch {
+            *cache = ShardCache {
                 epoch,
-                ..Known::default()
+                ..ShardCache::default()
             };
         }
-        map(known).get(&key).copied()
+        select_map(cache).get(&key).copied()
     });
-    if let Some(value) = stored {
+    if let Some(value) = cached {
         return Ok(value);
     }
-    let value = find()?;
+    let value = compute()?;
     if epoch == extension::epoch() {
-        KNOWN.with_borrow_mut(|known| map(known).insert(key, value));
+        CACHE.with_borrow_mut(|cache| select_map(cache).insert(key, value));
     }
     Ok(value)
 }
 
 /// Runs `check` unless it has already succeeded for this shard and the current role since the last shard move.
 pub fn check_once<E>(shard: i64, check: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-    cached(
-        |known| &mut known.checked,
-        (roles::current_user(), shard),
-        check,
-    )
+    let key = (roles::current_user(), shard);
+    get_or_compute(|cache| &mut cache.checked, key, check)
 }
 
+/// Whether this node stores the shard.
 pub fn is_local(shard: i64) -> bool {
-    let find =
+    let compute =
         || Ok::<_, Infallible>(citus::groups_of_shard(shard).contains(&citus::local_group()));
-    let Ok(is_local) = cached(|known| &mut known.is_local, shard, find);
+    let Ok(is_local) = get_or_compute(|cache| &mut cache.is_local, shard, compute);
     is_local
 }
 
@@ -86,10 +85,10 @@ pub fn key_columns(table: TableRef) -> &'static [&'static str] {
 /// The position of a table's distribution column in [`key_columns`].
 pub fn distribution_column(table: TableRef) -> Option<usize> {
     let mut columns = key_columns(table).iter();
-    let find = || {
+    let compute = || {
         Ok::<_, Infallible>(columns.position(|column| citus::is_distributed_by(table.oid, column)))
     };
-    let Ok(position) = cached(|known| &mut known.columns, table.oid, find);
+    let Ok(position) = get_or_compute(|cache| &mut cache.distribution_columns, table.oid, compute);
     position
 }
 

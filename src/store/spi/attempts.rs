@@ -1,5 +1,4 @@
-//! The SQL access path for attempts. The functions ending in `_by_sql` are documented with their callers in
-//! `store/attempts.rs`.
+//! The SQL access path for attempts. `store/attempts.rs` calls the functions whose names end in `_by_sql`.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
@@ -10,14 +9,14 @@ use crate::record::{self, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans;
-use crate::store::spi::xmin_reader;
+use crate::store::spi::xmin_run_as;
 use crate::store::statements::{Action, AttemptAction};
 use crate::store::{access_path, late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
 use crate::value::{ColumnType, Row, Value};
 use std::collections::HashSet;
 
-/// A method that runs a statement: `Store::on_attempts`, which uses the snapshot of the transaction's isolation level,
-/// or `Store::latest`, which uses the latest snapshot.
+/// A method that runs a statement: `Store::run_attempt_action`, which uses the snapshot of the transaction's isolation
+/// level, or `Store::read_latest`, which uses the latest snapshot.
 type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, AttemptAction, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
@@ -27,18 +26,18 @@ impl<'a> Store<'a> {
     }
 
     /// Runs a statement as the table's owner.
-    fn on_attempts(
+    fn run_attempt_action(
         &self,
         relation: TableRef,
         action: AttemptAction,
         arguments: &[Value<'a>],
         result_types: &[ColumnType],
     ) -> Result<Vec<Row<'a>>> {
-        self.as_owner_with_xmin(relation, Action::Attempt(action), arguments, result_types)
+        self.run_with_xmin(relation, Action::Attempt(action), arguments, result_types)
     }
 
     /// Runs a query as the table's owner, with the latest snapshot at any isolation level.
-    fn latest(
+    fn read_latest(
         &self,
         relation: TableRef,
         action: AttemptAction,
@@ -48,7 +47,7 @@ impl<'a> Store<'a> {
         let installation = self.installation();
         let action = Action::Attempt(action);
         let plan =
-            |connection: &_| plans::lookup(connection, installation, action, xmin_reader(relation));
+            |connection: &_| plans::lookup(connection, installation, action, xmin_run_as(relation));
         let run = StatementRun {
             arguments,
             result_types,
@@ -59,23 +58,25 @@ impl<'a> Store<'a> {
         })?)
     }
 
-    fn look_up(
+    /// Reads a key's record with its attempt columns. `run_query` determines the snapshot.
+    fn find_attempt_with(
         &self,
         identity: Identity<'a>,
-        by: StatementRunner<'a>,
+        run_query: StatementRunner<'a>,
     ) -> Result<Option<AttemptRecord<'a>>> {
         let relation = self.installation().record_table(RecordTable::Requests)?;
-        let kinds = Self::attempt_types();
+        let types = Self::attempt_types();
         let key = identity.key();
         let rows = locks::without_index_locks(relation.oid, || {
-            by(self, relation, AttemptAction::Find, key.values(), &kinds)
+            run_query(self, relation, AttemptAction::Find, key.values(), &types)
         })?;
-        rows.first().map(|row| self.read_attempt(row)).transpose()
+        rows.first().map(|row| self.decode_attempt(row)).transpose()
     }
 
-    /// The types of the columns that [`AttemptRecord::read`] decodes.
+    /// The types of the columns that [`AttemptRecord::read`] decodes. The last column is `xmin`.
     fn attempt_types() -> Vec<ColumnType> {
-        let types = Self::layout().read_attempt().map(|column| column.kind);
+        let columns = Self::layout().attempt_lookup_columns();
+        let types = columns.map(|column| column.kind);
         types.chain([ColumnType::Bigint]).collect()
     }
 
@@ -83,24 +84,24 @@ impl<'a> Store<'a> {
         &self,
         identity: Identity<'a>,
     ) -> Result<Option<AttemptRecord<'a>>> {
-        self.look_up(identity, Self::on_attempts)
+        self.find_attempt_with(identity, Self::run_attempt_action)
     }
 
-    /// Fails with 40001 if the transaction's snapshot shows an outdated record, which is possible above READ
-    /// COMMITTED.
+    /// Fails with 40001 if `found`, which was read with the transaction's snapshot, differs from the latest version of
+    /// the record. That is possible only above READ COMMITTED.
     pub fn require_current(
         &self,
         identity: Identity<'a>,
         found: Option<&AttemptRecord<'a>>,
     ) -> Result<()> {
-        if transaction::uses_xact_snapshot()
-            && self.look_up(identity, Self::latest)?.as_ref() != found
-        {
+        let read_latest = || self.find_attempt_with(identity, Self::read_latest);
+        if transaction::uses_xact_snapshot() && read_latest()?.as_ref() != found {
             return Err(Error::Serialization);
         }
         Ok(())
     }
 
+    /// Inserts a record with the attempt columns `attempt`. Returns its `created_at`, or `None` if the key is taken.
     pub(in crate::store) fn reserve_attempt_by_sql(
         &self,
         new: &NewRecord<'_, 'a>,
@@ -115,17 +116,16 @@ impl<'a> Store<'a> {
             attempt,
         ]
         .concat();
-        let time = [ColumnType::Timestamp];
-        let insert = || self.on_attempts(relation, AttemptAction::Reserve, &arguments, &time);
-        Ok(returned_time(&self.insert_until(
-            new.identity.operation(),
-            layout.name,
-            layout.primary_key,
-            new.deadline,
-            insert,
-        )?))
+        let types = [ColumnType::Timestamp];
+        let insert =
+            || self.run_attempt_action(relation, AttemptAction::Reserve, &arguments, &types);
+        let (operation, deadline) = (new.identity.operation(), new.deadline);
+        let (table, primary_key) = (layout.name, layout.primary_key);
+        let rows = self.insert_with_deadline(operation, table, primary_key, deadline, insert)?;
+        Ok(returned_created_at(&rows))
     }
 
+    /// Stores `result` and the attempt columns `attempt`. Returns false if the record no longer equals `found`.
     pub(in crate::store) fn change_attempt_by_sql(
         &self,
         identity: Identity<'a>,
@@ -147,8 +147,9 @@ impl<'a> Store<'a> {
             attempt,
         ]
         .concat();
-        let time = [ColumnType::Timestamp];
-        let changed = self.on_attempts(relation, AttemptAction::Change, &arguments, &time)?;
+        let types = [ColumnType::Timestamp];
+        let changed =
+            self.run_attempt_action(relation, AttemptAction::Change, &arguments, &types)?;
         Ok(!changed.is_empty())
     }
 
@@ -159,33 +160,32 @@ impl<'a> Store<'a> {
     /// statement.
     pub fn stale_attempts(
         &self,
-        stale: &StaleAttemptQuery<'_, 'a>,
+        query: &StaleAttemptQuery<'_, 'a>,
     ) -> Result<Vec<(Identity<'a>, AttemptRecord<'a>)>> {
-        access_path::set_last(false);
+        access_path::set_last("spi");
         transaction::prevent_if_read_only(c"SELECT FOR UPDATE");
         let relation = self.installation().record_table(RecordTable::Requests)?;
-        let kinds = Self::attempt_types();
+        let types = Self::attempt_types();
         locks::without_index_locks(relation.oid, || {
             let (mut locked, mut tried) = (Vec::new(), HashSet::new());
-            let mut limit = stale.max_rows;
+            let mut limit = query.max_rows;
             loop {
                 // List more candidates than needed, because concurrent transactions may have locked the first ones.
                 limit = limit.saturating_mul(4);
-                let candidates = self.list_stale(relation, stale, limit)?;
+                let candidates = self.list_stale(relation, query, limit)?;
                 allocator::reserve(|| tried.try_reserve(candidates.len()));
-                for &identity in candidates
-                    .iter()
-                    .filter(|&&key| tried.insert(key.to_owned()))
-                {
-                    let arguments =
-                        [identity.key().values(), &[Value::Timestamp(stale.now)]].concat();
-                    if let Some(row) = self
-                        .on_attempts(relation, AttemptAction::LockStale, &arguments, &kinds)?
-                        .pop()
-                    {
-                        allocator::push(&mut locked, (identity, self.read_attempt(&row)?));
+                for &identity in &candidates {
+                    if !tried.insert(identity.to_owned()) {
+                        continue;
                     }
-                    if locked.len() as i64 == stale.max_rows {
+                    let arguments =
+                        [identity.key().values(), &[Value::Timestamp(query.now)]].concat();
+                    let action = AttemptAction::LockStale;
+                    let mut rows = self.run_attempt_action(relation, action, &arguments, &types)?;
+                    if let Some(row) = rows.pop() {
+                        allocator::push(&mut locked, (identity, self.decode_attempt(&row)?));
+                    }
+                    if locked.len() as i64 == query.max_rows {
                         return Ok(locked);
                     }
                 }
@@ -196,17 +196,17 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Returns the identities of up to `limit` attempts without a valid lease that match `stale`.
+    /// Returns the identities of up to `limit` attempts without a valid lease that match `query`.
     fn list_stale(
         &self,
         relation: TableRef,
-        stale: &StaleAttemptQuery<'_, 'a>,
+        query: &StaleAttemptQuery<'_, 'a>,
         limit: i64,
     ) -> Result<Vec<Identity<'a>>> {
         let arguments = [
-            Value::Timestamp(stale.now),
-            stale.operation.map_or(Value::Null, Value::Text),
-            stale.scopes.map_or(Value::Null, |scopes| {
+            Value::Timestamp(query.now),
+            query.operation.map_or(Value::Null, Value::Text),
+            query.scopes.map_or(Value::Null, |scopes| {
                 Value::Texts(arrays::texts(self.memory(), scopes))
             }),
             Value::Bigint(limit),
@@ -216,8 +216,8 @@ impl<'a> Store<'a> {
         } else {
             AttemptAction::ListStale
         };
-        let rows = self.on_attempts(relation, action, &arguments, &[ColumnType::Text; 3])?;
-        let identity = |row: &Row<'a>| match row[..] {
+        let rows = self.run_attempt_action(relation, action, &arguments, &[ColumnType::Text; 3])?;
+        let to_identity = |row: &Row<'a>| match row[..] {
             [Value::Text(scope), Value::Text(operation), Value::Text(request_key)] => {
                 Some(Identity::Request {
                     scope,
@@ -227,7 +227,7 @@ impl<'a> Store<'a> {
             }
             _ => None,
         };
-        Ok(allocator::collect(rows.iter().filter_map(identity)))
+        Ok(allocator::collect(rows.iter().filter_map(to_identity)))
     }
 
     pub(in crate::store) fn history_by_sql(
@@ -235,10 +235,11 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
     ) -> Result<Vec<HistoryEntry<'a>>> {
         let history = self.installation().history()?;
-        let kinds: Vec<ColumnType> = layout::entry().map(|column| column.kind).collect();
+        let columns = layout::history_entry_columns();
+        let types: Vec<ColumnType> = columns.map(|column| column.kind).collect();
         let key = identity.key();
         let rows = locks::without_index_locks(history.oid, || {
-            self.on_attempts(history, AttemptAction::History, key.values(), &kinds)
+            self.run_attempt_action(history, AttemptAction::History, key.values(), &types)
         })?;
         Ok(allocator::collect(
             rows.iter().filter_map(|row| HistoryEntry::read(row)),
@@ -250,32 +251,33 @@ impl<'a> Store<'a> {
         identity: Identity<'a>,
         values: &[Value<'a>],
     ) -> Result<()> {
-        access_path::set_last(false);
+        access_path::set_last("spi");
         let history = self.installation().history()?;
         let arguments = [identity.key().values(), values].concat();
-        self.on_attempts(history, AttemptAction::AddHistory, &arguments, &[])?;
+        self.run_attempt_action(history, AttemptAction::AddHistory, &arguments, &[])?;
         Ok(())
     }
 
+    /// Reads the provider secret. If it is missing, inserts it and reads again. Fails with 40001 after two tries.
     pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
-        let secret = self.installation().secret()?;
+        let table = self.installation().secret()?;
         for _ in 0..2 {
-            let rows = locks::without_index_locks(secret.oid, || {
-                self.latest(secret, AttemptAction::Secret, &[], &[ColumnType::Uuid])
+            let rows = locks::without_index_locks(table.oid, || {
+                self.read_latest(table, AttemptAction::Secret, &[], &[ColumnType::Uuid])
             })?;
-            if let Some([Value::Uuid(found)]) = rows.first().map(Vec::as_slice) {
-                return Ok(**found);
+            if let Some([Value::Uuid(secret)]) = rows.first().map(Vec::as_slice) {
+                return Ok(**secret);
             }
             // The first caller inserts the secret, and concurrent callers wait for its transaction.
-            let make = || self.on_attempts(secret, AttemptAction::CreateSecret, &[], &[]);
-            Self::run_until(deadline, make, || Error::InProgress)?;
+            let create = || self.run_attempt_action(table, AttemptAction::CreateSecret, &[], &[]);
+            Self::with_deadline(deadline, create, || Error::InProgress)?;
         }
         Err(Error::Serialization)
     }
 }
 
 /// The value of `RETURNING created_at`, if a row was written.
-fn returned_time(rows: &[Row<'_>]) -> Option<i64> {
+fn returned_created_at(rows: &[Row<'_>]) -> Option<i64> {
     match rows.first().map(Vec::as_slice) {
         Some(&[Value::Timestamp(created_at)]) => Some(created_at),
         _ => None,

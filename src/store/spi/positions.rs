@@ -9,24 +9,20 @@ use crate::store::{access_path, Deadline, Store, Stream, Wait};
 use crate::value::{ColumnType, Value};
 use core::ops::RangeInclusive;
 
-fn key(stream: Stream<'_>) -> [Value<'_>; 2] {
+fn primary_key(stream: Stream<'_>) -> [Value<'_>; 2] {
     [Value::Text(stream.subscriber), Value::Text(stream.name)]
 }
 
 impl<'a> Store<'a> {
-    /// Reads a position with a new snapshot, as [`Store::find`] does.
+    /// Returns the stream's last accepted position, if it has one. Uses the same kind of snapshot as [`Store::find`].
     pub fn position(&self, stream: Stream<'a>) -> Result<Option<i64>> {
-        access_path::set_last(false);
+        access_path::set_last("spi");
         let relation = self.installation.positions()?;
+        let types = [ColumnType::Bigint; 2]; // The position and `xmin`.
         let rows = locks::without_index_locks(relation.oid, || {
-            self.as_owner_with_xmin(
-                relation,
-                Action::Position,
-                &key(stream),
-                &[ColumnType::Bigint, ColumnType::Bigint],
-            )
+            self.run_with_xmin(relation, Action::Position, &primary_key(stream), &types)
         })?;
-        Ok(rows.first().and_then(|row| match *self.without_xmin(row) {
+        Ok(rows.first().and_then(|row| match *self.strip_xmin(row) {
             [Value::Bigint(position)] => Some(position),
             _ => None,
         }))
@@ -35,12 +31,12 @@ impl<'a> Store<'a> {
     /// If another transaction is advancing the stream's position, waits for it. Counts a timeout in the metrics.
     pub fn wait_for_advance(&self, stream: Stream<'a>, deadline: Deadline) -> Result<Wait> {
         let relation = self.installation.positions()?;
-        let holder = probe::holder(relation.oid, POSITIONS.key, &key(stream));
-        let result = self.wait_for(holder, Operation::Message, deadline);
-        if result == Wait::TimedOut {
+        let holder = probe::holder(relation.oid, POSITIONS.key, &primary_key(stream));
+        let wait = self.wait_for(holder, Operation::Message, deadline);
+        if wait == Wait::TimedOut {
             Self::count_timeout(Operation::Message);
         }
-        Ok(result)
+        Ok(wait)
     }
 
     /// Advances the position to the end of `accepted`. Returns false if the stored position is already at or above the
@@ -52,7 +48,7 @@ impl<'a> Store<'a> {
         deadline: Deadline,
     ) -> Result<bool> {
         let relation = self.installation.positions()?;
-        let [subscriber, name] = key(stream);
+        let [subscriber, name] = primary_key(stream);
         let now = Value::Timestamp(transaction::clock());
         let (first, last) = accepted.into_inner();
         let arguments = [
@@ -62,13 +58,10 @@ impl<'a> Store<'a> {
             now,
             Value::Bigint(first),
         ];
-        let moved = self.insert_until(
-            Operation::Message,
-            POSITIONS.name,
-            POSITIONS.primary_key,
-            deadline,
-            || self.as_owner(relation, Action::Advance, &arguments, &[ColumnType::Bigint]),
-        )?;
-        Ok(!moved.is_empty())
+        let types = [ColumnType::Bigint];
+        let upsert = || self.run_as_owner(relation, Action::Advance, &arguments, &types);
+        let (table, key) = (POSITIONS.name, POSITIONS.primary_key);
+        let rows = self.insert_with_deadline(Operation::Message, table, key, deadline, upsert)?;
+        Ok(!rows.is_empty())
     }
 }

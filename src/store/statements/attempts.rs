@@ -1,6 +1,6 @@
 //! The statements on attempts, their history and the provider secret.
 
-use super::Constant;
+use super::Template;
 use crate::value::ColumnType::{Bigint, Int, Json, Text, Texts, Timestamp, Uuid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -21,7 +21,7 @@ pub enum AttemptAction {
     CreateSecret,
 }
 
-pub fn statement(action: AttemptAction) -> Constant {
+pub fn statement(action: AttemptAction) -> Template {
     match action {
         AttemptAction::Find => (
             "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,

@@ -20,23 +20,23 @@ const SEEN_AT: &str = "max(COALESCE(l.seen_at, 'infinity'))";
 #[derive(Clone, Copy)]
 pub struct LateColumns {
     /// Ranges of transaction IDs, since 0.2.0.
-    pub ranges: bool,
+    pub has_ranges: bool,
     /// The start of each transaction, since 0.5.0.
-    pub periods: bool,
+    pub has_periods: bool,
 }
 
 impl LateColumns {
     pub fn lookup(table: Oid) -> Self {
         LateColumns {
-            ranges: extension::has_column(table, c"last_transaction_id"),
-            periods: extension::has_column(table, c"started_at"),
+            has_ranges: extension::has_column(table, c"last_transaction_id"),
+            has_periods: extension::has_column(table, c"started_at"),
         }
     }
 
-    /// An expression for the earliest stored time that is retained, given the time `expired_before`. All later records
-    /// were written during a late transaction whose retention has not passed. `schema` is quoted, as below.
+    /// Returns an SQL expression for the earliest record timestamp that must be retained: `expired_before`, or the
+    /// start of a late transaction that was still open at that time, if that is earlier. `schema` is already quoted.
     pub fn cutoff(self, schema: &str, expired_before: &str) -> String {
-        if !self.periods {
+        if !self.has_periods {
             return expired_before.to_owned();
         }
         format!(
@@ -45,12 +45,13 @@ impl LateColumns {
         )
     }
 
-    /// Returns the CTEs that find the late transactions of the CTE `candidate`, and an expression for the commit of the
-    /// latest one that may have written its row `c`. That is NULL or before `c.stored_at` if there is none.
-    pub fn commits(self, schema: &str) -> (String, String) {
+    /// Returns two SQL fragments for a purge. The first has the CTEs that find the late transactions that may have
+    /// written the rows of the CTE `candidate`. The second is the latest commit time among those that may have written
+    /// its row `c`, which is NULL or before `c.stored_at` if there is none. `schema` is already quoted.
+    pub fn commit_time_lookup(self, schema: &str) -> (String, String) {
         let late = format!("{schema}.{LATE} AS l");
-        let has_id = self.has_range("@> c.id");
-        let has_any_id = self.has_range("&& (SELECT b.ids FROM bounds AS b)");
+        let has_id = self.range_matches("@> c.id");
+        let has_any_id = self.range_matches("&& (SELECT b.ids FROM bounds AS b)");
         // `bounds` spans the candidates' times and transaction IDs, and `writers` has the late IDs within that span.
         let mut ctes = format!(
             "bounds AS MATERIALIZED (\
@@ -64,15 +65,16 @@ impl LateColumns {
                   WHERE l.transaction_id = ANY ((SELECT b.writers FROM bounds AS b)::xid[]) \
                   UNION ALL SELECT {ids} FROM {late} WHERE {has_any_id}) AS w (ids)\
              )",
-            ids = self.ids()
+            ids = self.id_range()
         );
         let mut commit = format!(
             "CASE WHEN (SELECT w.ids FROM writers AS w) @> c.id \
                   THEN (SELECT {SEEN_AT} FROM {late} \
                          WHERE l.transaction_id = c.writer OR {has_id}) END"
         );
-        if self.periods {
-            // Of the periods that start before a record, the last to end contains it, unless that end precedes it.
+        if self.has_periods {
+            // `ends` is the running maximum of the commit times, in order of start. So one binary search in `starts`
+            // finds the latest commit among the transactions that started before the record was stored.
             ctes += &format!(
                 ", periods AS MATERIALIZED (\
                    SELECT array_agg(p.started_at ORDER BY p.started_at) AS starts, \
@@ -90,9 +92,9 @@ impl LateColumns {
         (ctes, commit)
     }
 
-    /// An expression for the range of IDs in row `l`.
-    fn ids(self) -> String {
-        let last = if self.ranges {
+    /// Returns an SQL expression for the range of transaction IDs in row `l` of `idempotency_late_transaction`.
+    fn id_range(self) -> String {
+        let last = if self.has_ranges {
             "l.last_transaction_id::text::int8"
         } else {
             FIRST_ID
@@ -100,14 +102,15 @@ impl LateColumns {
         format!("int8range({FIRST_ID}, {last}, '[]')")
     }
 
-    /// The condition that row `l` has a range of IDs that counts, and that passes `test`.
-    fn has_range(self, test: &str) -> String {
-        let counts = match (self.ranges, self.periods) {
+    /// Returns the SQL condition that row `l` of `idempotency_late_transaction` has a range of transaction IDs that is
+    /// not marked as ignored, and that satisfies `test`, which is an operator with its right operand.
+    fn range_matches(self, test: &str) -> String {
+        let is_usable = match (self.has_ranges, self.has_periods) {
             (_, true) => "l.last_transaction_id IS NOT NULL AND l.ignores_range IS NOT TRUE",
             (true, _) => "l.last_transaction_id IS NOT NULL",
             _ => "false",
         };
-        format!("{counts} AND {} {test}", self.ids())
+        format!("{is_usable} AND {} {test}", self.id_range())
     }
 }
 
@@ -116,13 +119,13 @@ impl LateColumns {
 const VISIBLE_AT: &str =
     "CASE WHEN $2 IS NOT NULL THEN GREATEST($2, pg_catalog.clock_timestamp()) END";
 
-/// The statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
-/// subtransaction IDs, and the time when its records became visible. The range is split into separate rows at multiples
-/// of 2^31, so that no row spans a transaction ID wraparound. With `periods`, the start is at the latest `$3`, the
-/// earliest timestamp of a record, because the clock may have stepped back.
-pub fn insert(schema: &str, periods: bool) -> Statement {
+/// Returns the statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
+/// subtransaction IDs (`$1`), and the time when its records became visible (`$2`). The range is split into separate
+/// rows at multiples of 2^31, so that no row spans a transaction ID wraparound. With `has_periods`, it also stores the
+/// start time, capped at the earliest record timestamp (`$3`) in case the clock has stepped back.
+pub fn insert(schema: &str, has_periods: bool) -> Statement {
     let schema = quoted(schema);
-    let (start_column, start) = if periods {
+    let (start_column, start) = if has_periods {
         (", started_at", ", LEAST(pg_catalog.now(), $3)")
     } else {
         ("", "")

@@ -1,16 +1,16 @@
 //! The statements on batches of messages, and on stream positions.
 
-use super::Constant;
+use super::Template;
 use crate::value::ColumnType::{Bigint, Jsons, Text, Texts, Timestamp};
 
-pub const FIND_MANY: Constant = (
+pub const FIND_MANY: Template = (
     "SELECT message_id, message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)",
     &[Text, Texts],
 );
 
 /// Rows are inserted in message ID order, so that two concurrent batches cannot deadlock.
-pub const RESERVE_MANY: Constant = (
+pub const RESERVE_MANY: Template = (
     "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
      SELECT $1, n.* FROM ROWS FROM (pg_catalog.unnest($2), pg_catalog.unnest($3), pg_catalog.unnest($4))
          AS n (message_id, message, comparison)
@@ -19,14 +19,14 @@ pub const RESERVE_MANY: Constant = (
     &[Text, Texts, Jsons, Jsons],
 );
 
-pub const DELETE_MANY: Constant = (
+pub const DELETE_MANY: Template = (
     "DELETE FROM {schema}.accepted_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) ANY ($2)
      RETURNING message_id",
     &[Text, Texts],
 );
 
-pub const FIND_POSITION: Constant = (
+pub const FIND_POSITION: Template = (
     "SELECT position, {xmin} FROM {schema}.accepted_position
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND stream OPERATOR(pg_catalog.=) $2",
     &[Text, Text],
@@ -34,7 +34,7 @@ pub const FIND_POSITION: Constant = (
 
 /// The time is a parameter because Citus rejects volatile functions in DO UPDATE. The update applies only while
 /// the stored position is below $5.
-pub const ADVANCE_POSITION: Constant = (
+pub const ADVANCE_POSITION: Template = (
     "INSERT INTO {schema}.accepted_position AS p (subscriber, stream, position, accepted_at)
      VALUES ($1, $2, $3, $4)
      ON CONFLICT (subscriber, stream) DO UPDATE SET position = $3, accepted_at = $4

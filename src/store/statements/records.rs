@@ -1,28 +1,28 @@
 //! The statements on the record of one key. An insert returns no row if the key exists.
 
-use super::Constant;
+use super::Template;
 use crate::value::ColumnType::{Bigint, Int, Json, Text, Timestamp, Uuid};
 
-pub const FIND_DEBIT: Constant = (
+pub const FIND_DEBIT: Template = (
     "SELECT request, response, created_at, {xmin} FROM {schema}.request_result
       WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
         AND request_key OPERATOR(pg_catalog.=) $3",
     &[Bigint, Text, Text],
 );
 
-pub const FIND_CREDIT: Constant = (
+pub const FIND_CREDIT: Template = (
     "SELECT account_id, amount, message, processed_at, {xmin} FROM {schema}.processed_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
     &[Text, Uuid],
 );
 
-pub const FIND_MESSAGE: Constant = (
+pub const FIND_MESSAGE: Template = (
     "SELECT message, comparison, accepted_at, {xmin} FROM {schema}.accepted_message
       WHERE subscriber OPERATOR(pg_catalog.=) $1 AND message_id OPERATOR(pg_catalog.=) $2",
     &[Text, Text],
 );
 
-pub const FIND_REQUEST: Constant = (
+pub const FIND_REQUEST: Template = (
     "SELECT request, comparison, state, response, http_status, sqlstate, message, detail, hint,
             completed_at, attempt, lease_until, created_at, {xmin}
        FROM {schema}.idempotency_record
@@ -31,28 +31,28 @@ pub const FIND_REQUEST: Constant = (
     &[Text, Text, Text],
 );
 
-pub const RESERVE_DEBIT: Constant = (
+pub const RESERVE_DEBIT: Template = (
     "INSERT INTO {schema}.request_result (account_id, operation, request_key, request, response)
      VALUES ($1, $2, $3, $4, $5)
      ON CONFLICT (account_id, operation, request_key) DO NOTHING RETURNING created_at",
     &[Bigint, Text, Text, Json, Json],
 );
 
-pub const RESERVE_CREDIT: Constant = (
+pub const RESERVE_CREDIT: Template = (
     "INSERT INTO {schema}.processed_message (subscriber, message_id, account_id, amount, message)
      VALUES ($1, $2, $3, $4, $5)
      ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING processed_at",
     &[Text, Uuid, Bigint, Bigint, Json],
 );
 
-pub const RESERVE_MESSAGE: Constant = (
+pub const RESERVE_MESSAGE: Template = (
     "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
      VALUES ($1, $2, $3, $4)
      ON CONFLICT (subscriber, message_id) DO NOTHING RETURNING accepted_at",
     &[Text, Text, Json, Json],
 );
 
-pub const RESERVE_REQUEST: Constant = (
+pub const RESERVE_REQUEST: Template = (
     "INSERT INTO {schema}.idempotency_record
             (scope, operation, request_key, request, comparison, state, response, http_status,
              sqlstate, message, detail, hint, completed_at)
@@ -63,14 +63,14 @@ pub const RESERVE_REQUEST: Constant = (
     ],
 );
 
-pub const FINISH_DEBIT: Constant = (
+pub const FINISH_DEBIT: Template = (
     "UPDATE {schema}.request_result SET response = $4
       WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
         AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",
     &[Bigint, Text, Text, Json],
 );
 
-pub const FINISH_REQUEST: Constant = (
+pub const FINISH_REQUEST: Template = (
     "UPDATE {schema}.idempotency_record
         SET state = $4, response = $5, http_status = $6, sqlstate = $7, message = $8, detail = $9,
             hint = $10, completed_at = $11
@@ -81,7 +81,7 @@ pub const FINISH_REQUEST: Constant = (
     ],
 );
 
-pub const TRANSITION: Constant = (
+pub const TRANSITION: Template = (
     "UPDATE {schema}.idempotency_record
         SET state = $5, response = $6, http_status = $7, sqlstate = $8, message = $9, detail = $10,
             hint = $11, completed_at = $12
@@ -93,7 +93,7 @@ pub const TRANSITION: Constant = (
     ],
 );
 
-pub const DELETE_RESERVATION: Constant = (
+pub const DELETE_RESERVATION: Template = (
     "DELETE FROM {schema}.idempotency_record
       WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
         AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",

@@ -53,7 +53,8 @@ impl<'a> Columns<'a> {
         })
     }
 
-    /// Returns `None` for NULL. `convert` returns `None` for a value of the wrong type.
+    /// Reads the next column, and returns `None` if it is NULL. Fails if no column is left, or if `convert` rejects its
+    /// type by returning `None`.
     fn next<T>(&mut self, convert: impl FnOnce(Value<'a>) -> Option<T>) -> Result<Option<T>> {
         match required(self.0.next())? {
             Value::Null => Ok(None),
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_type_is_neither_null_nor_a_missing_row() {
+    fn an_unexpected_null_a_wrong_type_and_a_missing_column_fail() {
         assert!(Columns::from_first_row(vec![]).is_none());
         let row = vec![Value::Bigint(1), Value::Null, Value::Null, Value::Int(2)];
         let mut columns = Columns::from_first_row(vec![row]).expect("a row");

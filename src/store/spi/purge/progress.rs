@@ -36,6 +36,7 @@ impl Progress {
         self.blocks_passed == 0 && self.next_item == 0
     }
 
+    /// Moves to the start of `block` if it lies ahead, and counts the blocks before it as passed.
     pub fn skip_to(&mut self, block: i64) {
         if block > self.next_block {
             self.blocks_passed += block - self.next_block;
