@@ -185,7 +185,7 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
     type Returned = Json<'a>;
 
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
-        let balance = store.predict(self.account_id, self.amount, Direction::Debit)?;
+        let balance = store.predict_balance(self.account_id, self.amount, Direction::Debit)?;
         Ok(balance.map(|balance| self.completed_result(store, balance)))
     }
 

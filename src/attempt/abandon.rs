@@ -21,7 +21,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         let Some(found) = found.filter(|_| !timed_out) else {
             return Err(Store::fail_with_timeout(checked.operation));
         };
-        let outcome = Outcome::at(&found.record, now);
+        let outcome = Outcome::from_record_at(&found.record, now);
         match outcome.state {
             ReportedState::InProgress => return Err(Error::LiveAttempt),
             ReportedState::Expired | ReportedState::Released => {}

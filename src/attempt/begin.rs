@@ -111,7 +111,9 @@ fn begin_or_find<'a>(
         };
         // Compare the requests first, so that a caller with a different request learns nothing about the attempt.
         match replay(&found.record, &call.incoming, now) {
-            ReplayVerdict::InProgress | ReplayVerdict::Unsettled | ReplayVerdict::OwnEffect => {}
+            ReplayVerdict::InProgress
+            | ReplayVerdict::UnfinishedAttempt
+            | ReplayVerdict::OwnEffect => {}
             verdict => {
                 use ReplayVerdict::{Incomparable, Mismatch};
                 if !matches!(verdict, Mismatch(_) | Incomparable(_)) {
@@ -235,7 +237,9 @@ impl<'a> AttemptStore<'_, 'a> {
             provider_key: Some(provider_key),
             ..AttemptDetails::default()
         };
-        let request = call.incoming.stored(self.memory, call.contract.as_deref());
+        let request = call
+            .incoming
+            .to_stored(self.memory, call.contract.as_deref());
         let new_record = NewRecord {
             identity: self.identity,
             request: &request,

@@ -255,7 +255,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 return Err(Error::SameTransaction);
             }
             this_transaction::prevent_commit(transaction::subtransaction_id());
-            transaction::check_first();
+            transaction::run_check_first();
         }
         Ok(())
     }

@@ -368,7 +368,7 @@ impl<'c, 'a> Worker<'c, 'a> {
                 return Ok(decision);
             }
             let now = self.now();
-            let outcome = Outcome::at(&found.record, now);
+            let outcome = Outcome::from_record_at(&found.record, now);
             let report = if found.details.token == Some(self.token) {
                 AttemptReport::for_worker(outcome, found)
             } else {

@@ -46,7 +46,7 @@ fn with_wait_timeout(
     // Do not rewrite a call that another node has delegated: it already carries the original caller's timeout, which
     // this node's setting must not replace. Do not rewrite a reusable plan either, because it would keep the setting's
     // current value.
-    if citus::is_internal_session() || !planned.is_executed_at_once() {
+    if citus::is_internal_session() || !planned.is_one_shot_plan() {
         return Ok(None);
     }
     let store = Store::open(call.function(), call.memory())?;
@@ -58,5 +58,5 @@ fn with_wait_timeout(
     let schema = &store.installation().schema;
     let wrapper = citus::callable_function(schema, "idempotency_with_wait_timeout(int8, int4)");
     let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    Ok(wrapper.map(|wrapper| planned.with_argument_through(amount_index, wrapper, milliseconds)))
+    Ok(wrapper.map(|wrapper| planned.wrap_argument(amount_index, wrapper, milliseconds)))
 }

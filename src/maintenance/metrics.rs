@@ -43,7 +43,7 @@ fn counter_rows<'a>(call: &FunctionCall<'a>) -> Result<Vec<Row<'a>>> {
         return Ok(Vec::new());
     }
     let bigint = |count: u64| Value::Bigint(i64::try_from(count).unwrap_or(i64::MAX));
-    Ok(match counters::all() {
+    Ok(match counters::for_current_database() {
         Ok(operations) => operations
             .iter()
             .map(|(operation, totals)| {

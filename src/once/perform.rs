@@ -203,7 +203,7 @@ pub fn reserve<'a>(
             identity: call.identity,
             request: &call
                 .incoming
-                .stored(store.memory(), call.contract.as_deref()),
+                .to_stored(store.memory(), call.contract.as_deref()),
             result: &result,
             updated_account,
             deadline: call.deadline,

@@ -90,7 +90,7 @@ pub fn lookup_outcome<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64)
     if unfinished::has_any() && unfinished::held_as(&identity.to_owned()).is_some() {
         Outcome::from_record(record)
     } else {
-        Outcome::at(record, now)
+        Outcome::from_record_at(record, now)
     }
 }
 

@@ -23,7 +23,7 @@ unsafe extern "C-unwind" {
 /// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
 pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
     /// The error context callback. Adds a line with the subject's scope, operation and request key, if they are set.
-    unsafe extern "C-unwind" fn name_subject(subject: *mut c_void) {
+    unsafe extern "C-unwind" fn add_context_line(subject: *mut c_void) {
         // SAFETY: `with_subject` passed a reference that it holds for as long as the callback is registered.
         let Some(identity) = unsafe { &*subject.cast::<Subject<'_>>() }.get() else {
             return;
@@ -40,7 +40,7 @@ pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
         }
     }
     let argument = core::ptr::from_ref(subject).cast_mut().cast();
-    with_callback(name_subject, argument, body)
+    with_callback(add_context_line, argument, body)
 }
 
 /// Runs `body` with an error context callback, which the server calls with `argument` for each error and message.

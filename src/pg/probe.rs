@@ -42,7 +42,7 @@ pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder 
 
 /// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the timestamp
 /// column `since`.
-pub fn holder_since(
+pub fn holder_and_created_at(
     table: Oid,
     columns: &[Column],
     identity: &[Value<'_>],

@@ -2,7 +2,7 @@
 
 mod precommit;
 
-pub use precommit::check_first;
+pub use precommit::run_check_first;
 
 use crate::pg::errors::{self, ErrorReport};
 use crate::pg::memory::{allocator, Memory};

@@ -67,7 +67,7 @@ impl<'a> Outcome<'a> {
 
     /// The outcome of a record that this transaction has not reserved. A pending record is reported by the state of its
     /// lease at `now`.
-    pub fn at(record: &Record<'a>, now: i64) -> Self {
+    pub fn from_record_at(record: &Record<'a>, now: i64) -> Self {
         if record.state != RecordState::Pending {
             return Outcome::from_record(record);
         }
@@ -140,7 +140,8 @@ mod tests {
     #[test]
     fn a_pending_attempt_is_reported_by_its_lease() {
         let now = 100;
-        let reported = |state, until| Outcome::at(&attempt_record(state, until), now).state;
+        let reported =
+            |state, until| Outcome::from_record_at(&attempt_record(state, until), now).state;
         for (lease_until, state) in [
             (Some(now + 1), ReportedState::InProgress),
             (Some(now), ReportedState::Expired),

@@ -21,7 +21,7 @@ pub enum ReplayVerdict<'a> {
     /// An attempt holds the key, and its lease has not expired.
     InProgress,
     /// An attempt holds the key, but it has no valid lease or its outcome is unknown.
-    Unsettled,
+    UnfinishedAttempt,
     /// This transaction holds the key, for a running effect or an unfinished reservation.
     OwnEffect,
     /// Comparing the requests failed with this error.
@@ -85,7 +85,7 @@ fn decide<'a>(
         {
             ReplayVerdict::InProgress
         }
-        _ => ReplayVerdict::Unsettled,
+        _ => ReplayVerdict::UnfinishedAttempt,
     }
 }
 
@@ -102,7 +102,7 @@ impl<'a> ReplayVerdict<'a> {
             ReplayVerdict::InProgress => Err(Error::LiveAttempt),
             ReplayVerdict::OwnEffect => Err(Error::OwnEffect),
             ReplayVerdict::Incomparable(error) => Err(error),
-            ReplayVerdict::Unsettled => Err(Error::OpenAttempt),
+            ReplayVerdict::UnfinishedAttempt => Err(Error::OpenAttempt),
         }
     }
 }

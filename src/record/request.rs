@@ -129,7 +129,7 @@ impl<'a> IncomingRequest<'a> {
     }
 
     /// Returns the form of this request that a new record stores. Without a contract, the whole request is stored.
-    pub fn stored(&self, memory: Memory<'a>, contract: Option<&Contract>) -> StoredRequest<'a> {
+    pub fn to_stored(&self, memory: Memory<'a>, contract: Option<&Contract>) -> StoredRequest<'a> {
         match *self {
             IncomingRequest::Nothing => StoredRequest::NOTHING,
             IncomingRequest::Credit {

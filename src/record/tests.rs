@@ -260,12 +260,12 @@ mod tests {
         assert_eq!(live, ReplayVerdict::InProgress);
         for lease_until in [Some(now), None] {
             let expired = verdict(RecordState::Pending, attempt(lease_until));
-            assert_eq!(expired, ReplayVerdict::Unsettled, "{lease_until:?}");
+            assert_eq!(expired, ReplayVerdict::UnfinishedAttempt, "{lease_until:?}");
         }
         let released = verdict(RecordState::Pending, attempt(Some(RELEASED_LEASE)));
-        assert_eq!(released, ReplayVerdict::Unsettled);
+        assert_eq!(released, ReplayVerdict::UnfinishedAttempt);
         let unknown = verdict(RecordState::Unknown, attempt(Some(now + 1)));
-        assert_eq!(unknown, ReplayVerdict::Unsettled);
+        assert_eq!(unknown, ReplayVerdict::UnfinishedAttempt);
     }
 
     #[pg_test]

@@ -137,7 +137,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     let identity = checked.identity()?;
     // Look for the transaction that holds the key before reading the record. If that transaction commits between the
     // two steps, its record is found. In the opposite order, neither the record nor the transaction would be found.
-    let (holder, held_since) = store.holder_since(identity)?;
+    let (holder, held_since) = store.holder_and_created_at(identity)?;
     let holder_node = match holder.transaction() {
         Some(_) => None,
         None => store.node_holding_key(identity, checked.parts())?,

@@ -63,7 +63,7 @@ fn check_and_encode<'a>(
     let response = identity::require("response", response)?;
     arguments::check_response(contract, response)?;
     let response = record::stored_response(memory, contract, &checked.parts(), response);
-    let (request, comparison) = match incoming.stored(memory, Some(contract)) {
+    let (request, comparison) = match incoming.to_stored(memory, Some(contract)) {
         StoredRequest::Body {
             request,
             comparison,
@@ -72,7 +72,7 @@ fn check_and_encode<'a>(
     };
     let identity = checked.identity()?;
     checked.store.prepare_import(identity)?;
-    let (holder, _) = checked.store.holder_since(identity)?;
+    let (holder, _) = checked.store.holder_and_created_at(identity)?;
     let is_held = holder.transaction().is_some();
     Ok((is_held, [request, comparison, response]))
 }

@@ -120,7 +120,7 @@ fn reserve<'a>(
                     ReservationKind::Reserved,
                     transaction::subtransaction_id(),
                 );
-                transaction::check_first();
+                transaction::run_check_first();
                 return Ok(Outcome::acquired(created_at));
             }
             Reservation::Found(record) => record,

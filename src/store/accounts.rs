@@ -12,7 +12,7 @@ use crate::store::{layout, Store};
 impl Store<'_> {
     /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates.
     /// Returns `None` if no prediction is possible, as for a missing account or an insufficient balance.
-    pub fn predict(
+    pub fn predict_balance(
         &self,
         account_id: i64,
         amount: i64,
@@ -33,7 +33,7 @@ impl Store<'_> {
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// Reads the balance for [`Store::predict`] when the call uses SQL, and above READ COMMITTED. Returns `None` if the
+    /// Reads the balance for [`Store::predict_balance`] when the call uses SQL, and above READ COMMITTED. Returns `None` if the
     /// record table or `account` was altered, because an added trigger, constraint or index would see the predicted
     /// response, which can be wrong. The read itself can use direct access, because the final response comes from the
     /// balance that the UPDATE returns.

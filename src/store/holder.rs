@@ -20,11 +20,12 @@ impl<'a> Store<'a> {
 
     /// Like `probe_holder`, but also probes this node's Citus shards. If the transaction found has inserted the record,
     /// also returns the record's creation time.
-    pub fn holder_since(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
+    pub fn holder_and_created_at(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
         let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
         let (key, created_at) = (identity.key(), &layout.created_at);
-        let probe = |table| probe::holder_since(table, layout.key, key.values(), created_at);
+        let probe =
+            |table| probe::holder_and_created_at(table, layout.key, key.values(), created_at);
         if citus::is_installed() {
             let mut probes = citus::local_shards(relation.oid).into_iter().map(probe);
             if let Some(held) = probes.find(|(holder, _)| holder.transaction().is_some()) {

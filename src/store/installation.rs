@@ -121,7 +121,7 @@ impl Installation {
                 return Ok(current);
             }
         }
-        let extension = extension::of_function(function);
+        let extension = extension::owning_function(function);
         let installation = Rc::new(Installation::from_catalog(extension, namespace)?);
         // Do not cache the result if a table is missing: ALTER EXTENSION ADD can supply the table without sending a
         // cache invalidation.
@@ -161,7 +161,7 @@ impl Installation {
         let mut distributed = Vec::new();
         if citus::is_installed() {
             distributed = citus::managed_tables(namespace);
-            distributed.retain(|&table| extension::of_table(table) == extension);
+            distributed.retain(|&table| extension::owning_table(table) == extension);
         }
         Ok(Installation {
             // Group 0 is the coordinator.
@@ -317,7 +317,7 @@ impl Installation {
 /// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of
 /// the called function, which may have been moved to a schema with an unrelated table of the same name.
 fn lookup_member(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
-    let is_member = |oid| extension != Oid::INVALID && extension::of_table(oid) == extension;
+    let is_member = |oid| extension != Oid::INVALID && extension::owning_table(oid) == extension;
     let relation = extension::lookup_relation(member.name(), namespace);
     match relation.filter(|found| is_member(found.oid)) {
         Some(found) => match found.other_kind {

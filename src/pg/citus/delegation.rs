@@ -26,7 +26,7 @@ impl PlannedCall<'_> {
     /// Whether the plan of a top-level statement is used only once, so that the current value of a setting can be
     /// embedded in the plan. True for a simple query, and for a prepared statement that is planned with its parameter
     /// values.
-    pub fn is_executed_at_once(&self) -> bool {
+    pub fn is_one_shot_plan(&self) -> bool {
         // SAFETY: `ActivePortal` is a backend-local variable. It is null while a simple query is planned, but not
         // during EXECUTE.
         let is_simple_query =
@@ -38,7 +38,7 @@ impl PlannedCall<'_> {
 
     /// Returns the call with argument `n`, a `bigint`, replaced by `function(argument, constant)`. The function must
     /// return `bigint`, and must not be volatile, or Citus would not delegate the call.
-    pub fn with_argument_through(&self, n: usize, function: Oid, constant: i32) -> Datum {
+    pub fn wrap_argument(&self, n: usize, function: Oid, constant: i32) -> Datum {
         self.map_arguments(|position, argument| {
             if position != n {
                 return argument;

@@ -16,7 +16,7 @@ thread_local! {
     /// Whether this transaction needs the pre-commit check.
     static IS_NEEDED: Cell<bool> = const { Cell::new(false) };
     /// The previously installed hooks, to which this module's hooks chain. `None` until the session first calls
-    /// `check_first`.
+    /// `run_check_first`.
     static PREVIOUS_HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
 }
 
@@ -28,7 +28,7 @@ struct Hooks {
 
 /// Makes the pre-commit check ([`super::Callbacks::check`]) run before the transaction callbacks of other libraries,
 /// for the rest of this transaction.
-pub fn check_first() {
+pub fn run_check_first() {
     if PREVIOUS_HOOKS.get().is_none() {
         // SAFETY: reads and sets backend-local variables; our hooks live as long as the library, which is never
         // unloaded, and call the previous ones.
@@ -37,8 +37,8 @@ pub fn check_first() {
                 executor_end: pg_sys::ExecutorEnd_hook,
                 process_utility: pg_sys::ProcessUtility_hook,
             }));
-            pg_sys::ExecutorEnd_hook = Some(query_ended);
-            pg_sys::ProcessUtility_hook = Some(command_ended);
+            pg_sys::ExecutorEnd_hook = Some(executor_end);
+            pg_sys::ProcessUtility_hook = Some(process_utility);
         }
     }
     IS_NEEDED.set(true);
@@ -51,7 +51,7 @@ pub fn clear() {
     IS_NEEDED.set(false);
 }
 
-/// If this transaction needs the check, registers [`about_to_end`] again, so that the server calls it first.
+/// If this transaction needs the check, registers [`precommit_callback`] again, so that the server calls it first.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`, or by the server through Rust frames that own nothing that needs dropping.
@@ -59,15 +59,15 @@ unsafe fn move_callback_first() {
     if IS_NEEDED.get() {
         // SAFETY: the callback lives as long as the library. Unregistering it is harmless if it is not registered.
         unsafe {
-            unguarded::UnregisterXactCallback(Some(about_to_end), null_mut());
-            unguarded::RegisterXactCallback(Some(about_to_end), null_mut());
+            unguarded::UnregisterXactCallback(Some(precommit_callback), null_mut());
+            unguarded::RegisterXactCallback(Some(precommit_callback), null_mut());
         }
     }
 }
 
 /// The transaction callback that runs the check before COMMIT or PREPARE.
 #[pgrx::pg_guard]
-unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut c_void) {
+unsafe extern "C-unwind" fn precommit_callback(event: XactEvent::Type, _argument: *mut c_void) {
     allocator::with_spare_block(|| {
         if matches!(
             event,
@@ -81,9 +81,9 @@ unsafe extern "C-unwind" fn about_to_end(event: XactEvent::Type, _argument: *mut
     });
 }
 
-/// The `ExecutorEnd` hook. Like [`command_ended`], it runs for the session's unrelated statements too, so it has no
+/// The `ExecutorEnd` hook. Like [`process_utility`], it runs for the session's unrelated statements too, so it has no
 /// guard, which would copy their errors.
-unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
+unsafe extern "C-unwind" fn executor_end(query: *mut pg_sys::QueryDesc) {
     // SAFETY: the server's argument is passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
         let next = PREVIOUS_HOOKS.get().and_then(|hooks| hooks.executor_end);
@@ -94,7 +94,7 @@ unsafe extern "C-unwind" fn query_ended(query: *mut pg_sys::QueryDesc) {
 
 /// The `ProcessUtility` hook. Runs the command, and then registers the check again, so that it stays first.
 #[allow(clippy::too_many_arguments)]
-unsafe extern "C-unwind" fn command_ended(
+unsafe extern "C-unwind" fn process_utility(
     statement: *mut pg_sys::PlannedStmt,
     source: *const c_char,
     is_read_only: bool,

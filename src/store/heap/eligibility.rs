@@ -264,7 +264,7 @@ fn require_objects(
 fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
     require_objects(table, layout.foreign_key, &layout::record_objects(layout))?;
     let lease_index = layout.lease_index.as_ref().map(|index| {
-        let columns = index.columns.map(|name| table.number(name));
+        let columns = index.columns.map(|name| table.attnum(name));
         let found = btree_index(oid, index.name).map(|oid| (oid, columns));
         found.ok_or_else(|| format!("index \"{}\" was changed", index.name))
     });
@@ -273,7 +273,7 @@ fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligib
         request: attnums(table, layout.request),
         result: attnums(table, layout.result),
         read: attnums_and_types(table, layout.lookup_columns()),
-        created_at: table.number(layout.created_at.name),
+        created_at: table.attnum(layout.created_at.name),
         read_attempt: attnums_and_types(table, layout.attempt_lookup_columns()),
         attempt: attnums(table, layout.attempt.iter().chain(layout.others)),
         lease_index: lease_index.transpose()?,
@@ -326,7 +326,7 @@ fn btree_index(table: Oid, name: &str) -> Option<Oid> {
 }
 
 fn attnums<'c>(table: &CatalogTable, columns: impl IntoIterator<Item = &'c Column>) -> Vec<i16> {
-    let number = |column: &Column| table.number(column.name);
+    let number = |column: &Column| table.attnum(column.name);
     columns.into_iter().map(number).collect()
 }
 
@@ -334,6 +334,6 @@ fn attnums_and_types<'c>(
     table: &CatalogTable,
     columns: impl IntoIterator<Item = &'c Column>,
 ) -> Vec<(i16, ColumnType)> {
-    let describe = |column: &Column| (table.number(column.name), column.kind);
+    let describe = |column: &Column| (table.attnum(column.name), column.kind);
     columns.into_iter().map(describe).collect()
 }
