@@ -148,7 +148,7 @@ mod tests {
                 refusal: Some(refusal),
                 ..EffectOutput::default()
             },
-            ..result(RecordState::Refused, None)
+            ..new_result(RecordState::Refused, None)
         };
         let record = round_trip(RecordTable::Requests, &stored_body(None), &refused);
         assert_eq!(record.output.refusal, Some(refusal));

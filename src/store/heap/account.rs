@@ -123,28 +123,25 @@ impl HeapAccess<'_> {
         })
     }
 
-    /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
-    /// updated. Above READ COMMITTED, fails with 40001 if the row has changed since the snapshot.
+    /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if the account has
+    /// been deleted or its balance is insufficient.
     pub fn update_balance(
         &self,
         account_id: i64,
         amount: i64,
         direction: Direction,
     ) -> Result<Direct<Option<i64>>> {
-        let uses_xact_snapshot = transaction::uses_xact_snapshot();
-        // A direct update needs the TID of a visible row.
-        if !uses_xact_snapshot && !self.sees_account(account_id) {
+        if transaction::uses_xact_snapshot() {
+            return self.update_visible_balance(account_id, amount, direction);
+        }
+        // Leave a missing account to SQL, because a direct update needs the TID of a visible row.
+        if !self.sees_account(account_id) {
             return Ok(Direct::Declined);
         }
         transaction::prevent_if_read_only(c"UPDATE");
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
             return Ok(Direct::Declined);
         };
-        if uses_xact_snapshot {
-            // An UPDATE checks this even if the balance is insufficient.
-            // SAFETY: the table is open.
-            unsafe { pg_sys::CheckCmdReplicaIdentity(open.table(), pg_sys::CmdType::CMD_UPDATE) };
-        }
         let found = match self.last_account.take() {
             Some(row) => Direct::Done(Some(row)),
             None => self.fetch_account(&open, account_id, Scan::ToFirstRow),
@@ -157,28 +154,14 @@ impl HeapAccess<'_> {
             }
             Direct::Declined => return Ok(Direct::Declined),
         };
-        let (id_attnum, balance_attnum) = (open.columns.key[0], open.columns.read[0].0);
         let result = loop {
             let Some(new_balance) = direction.apply(row.balance, amount)? else {
                 break None;
             };
-            let values = [
-                (id_attnum, Value::Bigint(account_id)),
-                (balance_attnum, Value::Bigint(new_balance)),
-            ];
-            // SAFETY: the row was read from this table in this transaction. The table is unaltered, so `values` covers
-            // all its columns.
-            let update =
-                unsafe { write::update(&open, &mut row.tid, core::ptr::null_mut(), &values) };
-            match update {
+            // SAFETY: the row was read from this table in this transaction.
+            match unsafe { write_balance(&open, &mut row, new_balance) } {
                 UpdateResult::Done => break Some(new_balance),
-                UpdateResult::ConcurrentlyUpdated(_) if uses_xact_snapshot => {
-                    return Err(serialization_failure("update"))
-                }
-                UpdateResult::Deleted if uses_xact_snapshot => {
-                    return Err(serialization_failure("delete"))
-                }
-                // At READ COMMITTED, lock the row's latest version and retry with its balance, as an UPDATE does.
+                // Lock the row's latest version and retry with its balance, as an UPDATE does.
                 UpdateResult::ConcurrentlyUpdated(lock_mode) => {
                     // SAFETY: the update of `row.tid` has just returned `lock_mode`, and the slot holds an account.
                     let latest = unsafe {
@@ -201,8 +184,52 @@ impl HeapAccess<'_> {
         Ok(Direct::Done(result))
     }
 
+    /// [`Self::update_balance`] above READ COMMITTED. Fails with 40001 if the row has changed since the snapshot.
+    /// Declines unless the first visible row can take the amount, because an UPDATE would then scan further.
+    fn update_visible_balance(
+        &self,
+        account_id: i64,
+        amount: i64,
+        direction: Direction,
+    ) -> Result<Direct<Option<i64>>> {
+        transaction::prevent_if_read_only(c"UPDATE");
+        let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
+            return Ok(Direct::Declined);
+        };
+        let Direct::Done(Some(mut row)) = self.fetch_account(&open, account_id, Scan::ToFirstRow)
+        else {
+            return Ok(Direct::Declined);
+        };
+        let Ok(Some(new_balance)) = direction.apply(row.balance, amount) else {
+            return Ok(Direct::Declined);
+        };
+        // SAFETY: the row was just read from this table.
+        match unsafe { write_balance(&open, &mut row, new_balance) } {
+            UpdateResult::Done => Ok(Direct::Done(Some(new_balance))),
+            UpdateResult::ConcurrentlyUpdated(_) => Err(serialization_failure("update")),
+            UpdateResult::Deleted => Err(serialization_failure("delete")),
+            UpdateResult::Unsupported => Ok(Direct::Declined),
+        }
+    }
+
     /// Whether this call accesses `account` directly.
     pub fn accesses_account(&self) -> bool {
         self.references_account && !self.must_use_sql.get()
     }
+}
+
+/// Updates `row` to `balance`, after waiting for transactions that have locked it.
+///
+/// # Safety
+/// The table is `account`, and is locked for writing. `row` was read from it in this transaction.
+unsafe fn write_balance(open: &OpenTable<'_>, row: &mut AccountRow, balance: i64) -> UpdateResult {
+    let (balance_attnum, _type) = open.columns.read[0];
+    let values = [
+        (open.columns.key[0], Value::Bigint(row.account_id)),
+        (balance_attnum, Value::Bigint(balance)),
+    ];
+    let no_old_row = core::ptr::null_mut();
+    // SAFETY: the caller guarantees the lock and the TID. The table is unaltered, so `values` covers all its columns,
+    // and none has to be copied from the old row.
+    unsafe { write::update(open, &mut row.tid, no_old_row, &values) }
 }

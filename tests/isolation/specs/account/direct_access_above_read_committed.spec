@@ -29,7 +29,7 @@ step c_debit { SELECT debit_once(2, 'new', 5); }
 step c_insufficient { SELECT debit_once(2, 'new', 150); }
 step c_credit { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5); }
 step c_credit_child { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 9, 5); }
-step c_insert { INSERT INTO account VALUES (2, 50); }
+step c_insert { INSERT INTO account VALUES (2, 200); }
 step c_commit { COMMIT; }
 
 session other
@@ -73,6 +73,8 @@ permutation c_begin o_credit o_begin o_reindex_account c_credit c_commit o_commi
 # The snapshot sees both a deleted account and its replacement. Even an insufficient debit notices the deletion.
 permutation c_begin o_delete c_insert c_insufficient c_commit
 permutation c_begin o_delete c_replica c_debit c_commit
+# Without the foreign key's check, the UPDATE passes over the insufficient old row.
+permutation c_begin o_delete c_replica c_insert c_insufficient c_commit
 # An index that was built after the snapshot has the old row under its new key.
 permutation c_begin o_rebuild_key c_replay c_renamed c_commit
 # The UPDATE is rejected before it looks at the balance.
