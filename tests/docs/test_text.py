@@ -6,7 +6,7 @@ from harness.shell import ROOT
 pytestmark = pytest.mark.docs
 
 # As `cat docs/*.md | wc -w` counts them. To add text, first remove a repetition.
-MOST_WORDS = 77_500
+MOST_WORDS = 74_800
 FRAMEWORKS = "django", "fastapi", "flask", "express", "fastify", "nestjs", "hono", "fetch", "axum"
 
 
