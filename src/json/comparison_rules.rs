@@ -60,8 +60,8 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Builds the comparison for a contract. It uses [`ComparisonRules::V2`] only if the paths or defaults contain the
-    /// wildcard `*`; otherwise both versions give the same results.
+    /// Builds the comparison for a contract. Only [`ComparisonRules::V2`] supports the wildcard `*`, so it is chosen if
+    /// the paths or defaults contain one. Without a wildcard, both versions match the same requests, and V1 is used.
     pub fn new(ignored: Paths, defaults: Option<Node<'_>>) -> Self {
         let has_wildcard = ignored.has_wildcard() || defaults.is_some_and(defaults::has_wildcard);
         let rules = if has_wildcard {

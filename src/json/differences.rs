@@ -36,6 +36,7 @@ impl Difference {
 /// `root`. Both views must apply the same default values.
 pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<Difference> {
     let mut search = Search::default();
+    // Start with the top-level values, at depth 0. The loop then descends into the containers that `visit` pushes.
     if stored.equals_shallowly(&incoming, 0) != Some(true) {
         search.visit(root.to_owned(), stored, incoming);
     }
@@ -100,8 +101,9 @@ impl<'a> Search<'a> {
         allocator::push(&mut self.stack, (path, remaining));
     }
 
-    /// Reports missing keys in descending order, and added keys in ascending order. Returns the common keys whose
-    /// values differ or may differ, sorted bytewise.
+    /// Reports the keys that only one of two objects has: the missing keys in descending order, then the added keys in
+    /// ascending order. Returns the common keys whose values differ or may differ, sorted bytewise. Each list of
+    /// certain differences is limited to [`MAX_DIFFERENCES`] keys, because the error shows no more.
     fn compare_keys(
         &mut self,
         path: &str,

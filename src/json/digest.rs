@@ -14,7 +14,7 @@ enum Remaining<'a> {
 }
 
 /// Returns the SHA-256, in hexadecimal, of `identity` (scope, operation and request key) and the canonical form of
-/// `value`. For one `identity`, equal values have equal digests.
+/// `value`. For one `identity`, equal values have equal digests. The tags `i` and `k` mark identity parts and keys.
 pub fn compute(value: View<'_>, identity: &[&[u8]]) -> String {
     let mut hash = Sha256::new();
     for part in identity {
@@ -38,7 +38,7 @@ pub fn compute(value: View<'_>, identity: &[&[u8]]) -> String {
     format!("{:x}", hash.finalize())
 }
 
-/// Hashes a scalar, or hashes the length of a container and adds it to `stack`.
+/// Hashes a scalar, or hashes a container's length and adds it to `stack`. A one-byte tag identifies the JSON type.
 fn begin_value<'a>(hash: &mut Sha256, value: View<'a>, stack: &mut Vec<Remaining<'a>>) {
     match value.node() {
         Node::Null => hash.update(b"z"),

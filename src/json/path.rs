@@ -152,7 +152,7 @@ impl<'a> Branch<'a> {
         self.narrow(|step| step.cmp(&Step::Wildcard))
     }
 
-    /// Advances by one step, keeping only the paths for whose next step `compare` returns `Equal`.
+    /// Advances one step, keeping the paths for whose next step `compare` returns `Equal`. `None` if no path remains.
     fn narrow(self, compare: impl Fn(&Step) -> Ordering) -> Option<Self> {
         let order = |steps: &Vec<Step>| steps.get(self.depth).map_or(Ordering::Less, &compare);
         let start = self.sorted.partition_point(|steps| order(steps).is_lt());

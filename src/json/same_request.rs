@@ -114,7 +114,7 @@ impl<'a> RecordedRequest<'a> {
 
     /// Yields up to two pairs of the stored and the incoming request. The first pair is normalized by the record's
     /// rules. The second is normalized by the current contract's rules, if it has any and they differ from the
-    /// record's.
+    /// record's. Yields nothing unless the record stores the whole request.
     fn views<'r>(
         &'r self,
         incoming: Node<'r>,

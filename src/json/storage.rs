@@ -26,8 +26,8 @@ pub struct StoredDigest {
 /// The suffix that marks a truncated text.
 const SUFFIX: &str = " [truncated]";
 
-/// Truncates an error's texts, such as its message, detail and hint, so that together they fit in `max_bytes` bytes.
-/// `max_bytes` is first clamped to the limits on a refusal. Returns `None` for each text that needs no truncation.
+/// Truncates an error's texts, such as its message, detail and hint, to a total of `max_bytes`, which is first clamped
+/// to its allowed range. Earlier texts take precedence. Returns `None` for each text that needs no truncation.
 pub fn truncate_texts<const N: usize>(texts: [&[u8]; N], max_bytes: usize) -> [Option<String>; N] {
     let mut remaining = max_bytes.clamp(MIN_REFUSAL_BYTES, MAX_REFUSAL_BYTES);
     texts.map(|text| {

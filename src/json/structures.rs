@@ -66,7 +66,7 @@ fn write(value: &Value, writer: &mut Writer<'_>) {
     }
 }
 
-/// Iterates over the elements of a multidimensional array as one flat list, like `unnest`.
+/// Iterates over nested arrays as one list, like `unnest`, because a contract's `text[]` can be multidimensional.
 fn flattened(array: Node<'_>) -> impl Iterator<Item = NodeDeserializer<'_>> {
     let mut stack = vec![array.children()];
     core::iter::from_fn(move || loop {

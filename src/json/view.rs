@@ -81,6 +81,7 @@ impl<'a> View<'a> {
 
     /// Iterates over the members or elements like [`Node::children`], with the view's paths and defaults applied.
     pub fn children(&self) -> Children<'a> {
+        // Only an object receives default members. `Node::Null` has no children, so it adds none.
         let added = match (self.node, self.defaults) {
             (Node::Object(_), Defaults::Add(defaults @ Node::Object(_))) => defaults,
             _ => Node::Null,
@@ -91,7 +92,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the view of this object's member `key`, which must be a key that [`View::children`] returned.
+    /// Returns the view of this object's member `key`, or `None` if [`View::children`] would not yield that key.
     pub fn member(&self, key: &[u8]) -> Option<View<'a>> {
         let added = match self.defaults {
             Defaults::Add(defaults) => defaults.member(key),
@@ -131,8 +132,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the view of a child `node`. `follow` selects the paths that continue into that child. Returns `None` if
-    /// a path removes the child.
+    /// Returns the view of a child `node`. `follow` selects the paths that continue into that child. If a path ends at
+    /// the child, returns [`REDACTED`] in a redacting view, and otherwise `None`, which removes the child.
     fn descend(
         &self,
         node: Node<'a>,
@@ -151,8 +152,9 @@ impl<'a> View<'a> {
         Some(child)
     }
 
-    /// Compares two values at nesting level `depth` without visiting their children. Returns `None` if the result
-    /// depends on the children. Both views must apply the same default values.
+    /// Compares two values at nesting level `depth` without visiting their children. Both views must apply the same
+    /// default values. Containers with the same bytes and paths are equal. For other containers of the same type, and
+    /// for those too costly to compare bytewise, returns `None`: the caller must compare their children.
     pub fn equals_shallowly(&self, other: &View<'_>, depth: usize) -> Option<bool> {
         match (self.node, other.node) {
             (Node::Array(a), Node::Array(b)) | (Node::Object(a), Node::Object(b)) => {
@@ -201,7 +203,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Writes the whole value, or begins its container and returns the children that remain to be written.
+    /// Begins a container that the view may change, and returns its children. Writes any other value whole (`None`).
     fn begin_writing(&self, writer: &mut Writer<'_>) -> Option<Children<'a>> {
         let may_change = !self.paths.is_empty() || !matches!(self.defaults, Defaults::None);
         match self.node {
@@ -231,6 +233,7 @@ fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
         match (member.node, default) {
             // A default under `*` never stands in for a missing member.
             _ if key == WILDCARD.as_bytes() => false,
+            // Omitting an empty object equates it with a missing member, so its default must apply to that case too.
             (Node::Object(_), Node::Object(_)) if member.children().next().is_none() => {
                 defaults::is_implied(default)
             }

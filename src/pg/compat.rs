@@ -47,7 +47,7 @@ mod unguarded {
     }
 }
 
-/// Begins an index scan without instrumentation.
+/// Begins an index scan with `key_count` scan keys, no ORDER BY keys and no instrumentation.
 ///
 /// # Safety
 /// Both relations are open and locked, and the snapshot outlives the scan. Called inside `pg_guard_ffi_boundary`.
@@ -57,8 +57,7 @@ pub unsafe fn index_beginscan(
     snapshot: pg_sys::Snapshot,
     key_count: i32,
 ) -> pg_sys::IndexScanDesc {
-    // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
-    // scan.
+    // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that stays valid.
     unsafe {
         // No flags: the scan does not promise to be read-only, because the call may go on to write the row.
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17", feature = "pg18")))]
@@ -88,7 +87,7 @@ pub fn standard_conforming_strings() -> bool {
 /// A tree walker callback; it returns true to stop the walk.
 type Walker = unsafe extern "C-unwind" fn(*mut pg_sys::Node, *mut c_void) -> bool;
 
-/// Calls `walker` with `context` for each direct child of an expression or query. Returns true as soon as it does.
+/// Calls `walker` with `context` for each direct child of an expression or query. Returns true if any call does.
 ///
 /// # Safety
 /// `node` points to a valid expression node or Query.
@@ -100,7 +99,7 @@ pub unsafe fn walk(node: *mut pg_sys::Node, walker: Walker, context: *mut c_void
         expression_tree_walker_impl as expression_tree_walker,
         query_tree_walker_impl as query_tree_walker,
     };
-    // SAFETY: the caller guarantees a valid node, whose tag identifies its type.
+    // SAFETY: the caller guarantees a valid node, whose tag identifies its type. `0` sets no `QTW_*` flags.
     unsafe {
         if (*node).type_ == pg_sys::NodeTag::T_Query {
             query_tree_walker(node.cast(), Some(walker), context, 0)
@@ -141,7 +140,7 @@ pub unsafe fn oldest_clog_xid() -> pg_sys::TransactionId {
 
 /// Whether a transaction has ended, without waiting for it.
 pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
-    // SAFETY: takes and releases a share lock on the transaction ID, without waiting.
+    // SAFETY: takes and releases a share lock on the transaction ID, without waiting. `false` is `logLockFailure`.
     unsafe {
         #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
         return pg_sys::ConditionalXactLockTableWait(transaction, false);
@@ -218,7 +217,7 @@ pub unsafe fn primary_key(table: pg_sys::Relation) -> pg_sys::Oid {
     }
 }
 
-/// Whether the row's key is free in the arbiter indexes. Waits for a concurrent insert of the key.
+/// Whether the row in `slot` has no duplicate in the unique indexes `arbiters`. Waits for a concurrent insert of one.
 ///
 /// # Safety
 /// The requirements of `ExecCheckIndexConstraints` apply: the indexes of `target` are open, and `slot` holds a row of
@@ -258,7 +257,7 @@ pub struct Updated {
     pub update_indexes: bool,
 }
 
-/// Updates a row through the table access method, waiting for concurrent writers.
+/// Replaces the row at `tid` with `slot`, like `table_tuple_update` with `wait` true: it waits for concurrent writers.
 ///
 /// # Safety
 /// The relation is open and locked, and `tid` was read from it. Called inside `pg_guard_ffi_boundary`.
@@ -298,8 +297,10 @@ pub unsafe fn update(
                 &mut lock,
                 &mut update_indexes,
             ),
+            // Unreachable, because every table access method must provide `tuple_update`.
             None => pg_sys::TM_Result::TM_Invisible,
         };
+        // `TU_Summarizing` is ignored, because a table with an added index, such as BRIN, is never updated directly.
         #[cfg(not(feature = "pg15"))]
         let update_indexes = update_indexes == pg_sys::TU_UpdateIndexes::TU_All;
         Updated {

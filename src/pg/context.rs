@@ -20,7 +20,7 @@ unsafe extern "C-unwind" {
     fn errcontext_msg(format: *const c_char, ...) -> c_int;
 }
 
-/// Runs `body`, and adds `subject` to the context of the errors and messages that are reported meanwhile.
+/// Runs `body`, and adds the scope, operation and key in `subject` to the CONTEXT of its errors and messages.
 pub fn with_subject<T>(subject: &Subject<'_>, body: impl FnOnce() -> T) -> T {
     /// The error context callback. Adds a line with the subject's scope, operation and request key, if they are set.
     unsafe extern "C-unwind" fn add_context_line(subject: *mut c_void) {
@@ -87,8 +87,8 @@ fn write_line(line: &mut impl Write, identity: [Value<'_>; 3]) -> io::Result<()>
     Ok(())
 }
 
-/// Writes the first characters of `text` as a JSON string in ASCII. A line break could forge another line of a log, and
-/// a character that the client's encoding lacks would replace the error with a conversion error.
+/// Writes the first characters of `text` as a JSON string, followed by `...` if there are more. Only printable ASCII is
+/// written, because a line break could forge a log line, and the client's encoding may lack other characters.
 fn write_text(line: &mut impl Write, text: &[u8]) -> io::Result<()> {
     // A character takes at most four bytes. If the prefix ends inside a character, that fragment is dropped.
     let bytes = &text[..text.len().min(4 * MAX_SHOWN_CHARACTERS)];

@@ -105,6 +105,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         };
         // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
         let triggers = unsafe { deferrable_triggers(query) };
+        // In the state `Restricted`, continue even without triggers, to clear the outer statement's flag below.
         if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
             return finish();
         }
@@ -121,7 +122,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         } else {
             context
         };
-        // The `roles` module has already set the flag if the caller has privileges that the owner lacks.
+        // The `roles` module has already set the flag if the caller has privileges that the owner lacks. That flag
+        // rejects every deferred trigger. It is not recorded as `Restricted`, so that no inner statement clears it.
         let caller_outranks_owner = base_context & restricted_flag != 0;
         let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
         let (runs_as, new_context) = if is_safe || caller_outranks_owner {
@@ -160,8 +162,9 @@ struct DeferrableTrigger {
     has_search_path: bool,
 }
 
-/// Builds the error for a rejected deferred trigger. It replaces the server's error, which names neither the trigger
-/// nor the table.
+/// Builds the error for a rejected deferred trigger, because the server's error names neither trigger nor table. With
+/// `caller_outranks_owner`, all `triggers` are rejected, and otherwise those without a fixed `search_path`. The hint
+/// advises fixing the `search_path` if that would help, and otherwise firing the triggers immediately.
 fn rejection_error(triggers: &[DeferrableTrigger], caller_outranks_owner: bool) -> ErrorReport {
     let is_unsafe = |t: &&DeferrableTrigger| caller_outranks_owner || !t.has_search_path;
     let rejected: Vec<&DeferrableTrigger> = triggers.iter().filter(is_unsafe).collect();
@@ -237,6 +240,7 @@ unsafe fn may_cascade(query: *mut QueryDesc, targets: &[*mut ResultRelInfo]) -> 
     };
     // SAFETY: `query` and its plan are valid until the statement ends.
     let (operation, plan) = unsafe { ((*query).operation, &*(*query).plannedstmt) };
+    // DELETE, MERGE and a data-modifying CTE may delete rows. Other statements cascade only by updating a key.
     let may_delete = !matches!(operation, CmdType::CMD_INSERT | CmdType::CMD_UPDATE);
     may_delete || plan.hasModifyingCTE || targets.iter().any(has_changed_key)
 }
@@ -249,8 +253,7 @@ unsafe fn triggers_of<'t>(trigdesc: *const pg_sys::TriggerDesc) -> &'t [Trigger]
     if trigdesc.is_null() {
         return &[];
     }
-    // SAFETY: the caller guarantees that `trigdesc` outlives the slice. Its array has `numtriggers` elements and is
-    // not empty.
+    // SAFETY: the caller guarantees that `trigdesc` outlives the slice. It has `numtriggers` triggers, at least one.
     unsafe { slice::from_raw_parts((*trigdesc).triggers, (*trigdesc).numtriggers as usize) }
 }
 

@@ -98,7 +98,8 @@ thread_local! {
 }
 
 impl Cache {
-    /// Extends `durable` as far as possible without waiting, and makes a new candidate if none is pending.
+    /// Extends `durable` as far as possible without waiting. Promotes the pending candidate if its WAL is durable. If
+    /// no candidate remains, creates one, and tries to promote it too, because its WAL may already be durable.
     fn advance(&mut self, level: Level, next_xid: u64) {
         self.promote_candidate(level);
         if self.candidate.is_none() {
@@ -131,14 +132,16 @@ pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) ->
     wal::flush(last_commit);
     match level {
         Level::LocalFlush => true,
+        // A synchronous commit's position is unknown, so the standbys must confirm all WAL that is flushed by now.
         Level::Standbys(confirmation) => {
             standbys::wait(confirmation, wal::flush_partial_record(), limit)
         }
     }
 }
 
-/// Returns the WAL position up to which a flush is needed for the commits of the transactions in `xmins`, or `None` if
-/// all of those commits are already known to be durable at `level`.
+/// Returns the WAL position to flush for the commits of `xmins`, which can be zero for synchronous commits. Returns
+/// `None` if no wait is needed, because each is known to be durable at `level` or is the current transaction. The
+/// current transaction's own rows need no wait, since they become durable with its commit.
 fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecPtr> {
     if xmins.contains(&UNKNOWN_XMIN) {
         return Some(wal::insert_position());
@@ -150,6 +153,7 @@ fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecP
         // If an error is raised before the cache is put back, the next call starts with an empty cache.
         let mut cache = caches[level.index()].take();
         xmins.retain(|&xid| !is_durable(&cache, xid) && !is_current(xid));
+        // The cache may be outdated. Refreshing it takes a snapshot, so do that only after a miss, and check again.
         if !xmins.is_empty() {
             cache.advance(level, next_xid);
             xmins.retain(|&xid| !is_durable(&cache, xid));

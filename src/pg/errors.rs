@@ -40,17 +40,15 @@ pub fn raise(report: ErrorReport) -> ! {
     unreachable!("an error was thrown and not raised")
 }
 
-/// Sends the client a NOTICE.
 pub fn notice(message: &str) {
     pgrx::notice!("{message}");
 }
 
-/// Sends the client a WARNING.
 pub fn warning(message: &str) {
     pgrx::warning!("{message}");
 }
 
-/// Sends the client a WARNING with a detail and a hint.
+/// Sends the client a WARNING with a detail and a hint. "advise" is the function name in the message's LOCATION.
 pub fn warning_with_hint(message: &str, detail: &str, hint: &str) {
     pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_WARNING,
@@ -150,8 +148,7 @@ impl RaisedError {
     pub fn rethrow(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };
-        // The line below is needed because pgrx declares `ReThrowError` as returning `!` only for some PostgreSQL
-        // versions.
+        // Needed because pgrx declares `ReThrowError` as returning `!` only for some PostgreSQL versions.
         #[allow(unreachable_code)]
         {
             unreachable!("an error was thrown and not raised")
@@ -166,7 +163,7 @@ pub fn flush_error_state() {
 }
 
 /// Calls `f` and passes any PostgreSQL error to `translate`. Returns the translated error, or rethrows the original if
-/// `translate` returns `None`. Nothing is rolled back.
+/// `translate` returns `None`. Nothing is rolled back, so the caller must then raise an error or roll back.
 pub fn map_pg_error<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     translate: impl Fn(&RaisedError) -> Option<E>,

@@ -17,7 +17,7 @@ use pgrx::pg_sys;
 
 /// Builds the object `{"name": number}`.
 ///
-/// Every debit needs two such objects, so for speed the bytes are written directly instead of through the server's
+/// `debit_once` needs two such objects, so for speed the bytes are written directly instead of through the server's
 /// builder. They are, in order: a header with the member count, the key's entry, the value's entry, the key's text, and
 /// the number aligned to four bytes. A test compares the result with the server's.
 pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'a> {
@@ -72,7 +72,6 @@ pub fn build<'a>(memory: Memory<'a>, write: impl Fn(&mut Writer<'_>)) -> Json<'a
     unsafe { Json::from_varlena(varlena) }
 }
 
-/// Copies a value into a memory context.
 pub fn copy<'a>(memory: Memory<'a>, json: &OwnedJson) -> Json<'a> {
     build(memory, |writer| writer.value(json.node()))
 }

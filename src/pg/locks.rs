@@ -58,7 +58,7 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     let result = f();
     for (index, mode) in not_held {
         let tag = lock_tag(index);
-        // `f` may have taken the lock several times, and each `LockRelease` releases it once.
+        // `f` may have taken the lock several times, and each call releases it once. `false` is `sessionLock`.
         // SAFETY: `f` took the lock under the current resource owner, which `LockRelease` requires.
         while is_held(index, mode) && unsafe { pg_sys::LockRelease(&tag, mode, false) } {}
     }

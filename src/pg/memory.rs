@@ -104,7 +104,6 @@ impl<'a> Memory<'a> {
         }
     }
 
-    /// Copies a UUID into this context.
     pub fn uuid(self, uuid: [u8; 16]) -> &'a [u8; 16] {
         let copy = self.alloc_zeroed(16).cast::<[u8; 16]>();
         // SAFETY: the allocation has 16 aligned bytes and is valid for `'a`.

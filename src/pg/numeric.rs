@@ -87,6 +87,7 @@ impl<'a> Numeric<'a> {
                 let log = u16::from_ne_bytes(first).checked_ilog10().unwrap_or(0);
                 log as usize + 1 + 4 * weight
             }
+            // Zero has no groups, and a pure fraction has a negative weight. Both show the integer part "0".
             _ => 1,
         };
         let (sign, point) = (usize::from(parts.is_negative), usize::from(parts.scale > 0));
@@ -158,6 +159,7 @@ pub fn encode(text: &str) -> Vec<u8> {
     }
     let sign = u16::from(text.starts_with('-') && !groups.is_empty());
     let scale = (-last_power).max(0) as u16;
+    // Like the server, use the short format if its one header word can hold the scale and the seven-bit weight.
     let is_short = scale <= SHORT_SCALE_MASK >> SHORT_SCALE_SHIFT && (-64..64).contains(&weight);
     let mut words = if is_short {
         let weight = weight as u16 & (SHORT_WEIGHT_SIGN | SHORT_WEIGHT_MASK);

@@ -52,13 +52,13 @@ impl<'a> PlannedCall<'a> {
                 query.commandType,
                 CmdType::CMD_UPDATE | CmdType::CMD_DELETE | CmdType::CMD_MERGE
             );
-        // The call is not searched for in the rechecked expressions, because it is not there yet if it comes from a SQL
-        // function that is being inlined.
+        // Assume a recheck unless the call is in FROM or RETURNING. Searching the rechecked expressions instead would
+        // miss a call from a SQL function that is being inlined, because that call is not in the query yet.
         locks_rows && !self.is_in_from_or_returning(query)
     }
 
-    /// Whether the query calls the function in FROM or RETURNING. A recheck evaluates neither. The planner does not say
-    /// which call it is simplifying, so one such call also hides the function's other calls in the query.
+    /// Whether the query calls the function in FROM or RETURNING, which a recheck does not evaluate. The planner does
+    /// not say which call it is simplifying, so one such call makes the result true for the query's other calls too.
     fn is_in_from_or_returning(&self, query: &pg_sys::Query) -> bool {
         let mut function = self.expression.funcid;
         let context = (&raw mut function).cast();

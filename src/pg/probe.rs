@@ -1,4 +1,4 @@
-//! Finds the transaction that holds a key, with a dirty snapshot and without waiting.
+//! Finds a key's holder, the open transaction that is writing its row, with a dirty snapshot and without waiting.
 
 use crate::pg::{compat, unguarded, values};
 use crate::value::{Column, ColumnType, Value};
@@ -40,8 +40,8 @@ pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder 
     probe_table(table, columns, identity, None).0
 }
 
-/// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the timestamp
-/// column `since`.
+/// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the column
+/// `since`. That value is `None` if it is NULL, or if the column is missing or is no longer a `timestamptz`.
 pub fn holder_and_created_at(
     table: Oid,
     columns: &[Column],
@@ -107,7 +107,7 @@ fn probe_table(
     }
 }
 
-/// Whether an index has exactly these columns, in this order, with their installed types.
+/// Whether an index has exactly these columns, in this order, with these types, and with the collation "C" for text.
 ///
 /// # Safety
 /// `index` is an open index of `table`.
@@ -158,6 +158,7 @@ unsafe fn scan_dirty(
             let slot = unguarded::table_slot_create(heap, core::ptr::null_mut());
             let scan = keys.begin(heap, index, &mut dirty);
             let forward = pg_sys::ScanDirection::ForwardScanDirection;
+            // Fetch the first entry separately from its row, to distinguish `NoEntry` from an entry without a row.
             let has_entry = !unguarded::index_getnext_tid(scan, forward).is_null();
             let mut holder = if has_entry {
                 Holder::Unknown
@@ -188,6 +189,7 @@ unsafe fn scan_dirty(
                     since = (!*(*slot).tts_isnull.add(position))
                         .then(|| (*(*slot).tts_values.add(position)).value() as i64);
                 }
+                // Stop at the first holder. After a row without one, continue, because another version may have one.
                 has_row = holder.transaction().is_none()
                     && unguarded::index_getnext_slot(scan, forward, slot);
             }
@@ -208,7 +210,7 @@ pub struct ScanKeys {
 }
 
 impl ScanKeys {
-    /// Builds an equality scan key for each primary key value in `identity`, in column order.
+    /// Builds an equality scan key for each value in `identity`: a primary key's `text`, `uuid` or `bigint` columns.
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`; the values in `identity` outlive the scan.
@@ -259,16 +261,14 @@ impl ScanKeys {
     /// Begins a scan, which copies the keys.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`; both relations are open and locked, and the snapshot outlives the
-    /// scan.
+    /// Called inside `pg_guard_ffi_boundary`; both relations are open and locked, and `snapshot` outlives the scan.
     pub unsafe fn begin(
         &mut self,
         table: pg_sys::Relation,
         index: pg_sys::Relation,
         snapshot: pg_sys::Snapshot,
     ) -> pg_sys::IndexScanDesc {
-        // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that outlives the
-        // scan.
+        // SAFETY: the caller guarantees an error boundary, open and locked relations, and a snapshot that stays valid.
         unsafe {
             let scan = compat::index_beginscan(table, index, snapshot, self.count);
             self.rescan(scan);

@@ -6,8 +6,8 @@ use pgrx::pg_sys;
 
 /// The current value of a setting. `None` if it does not exist.
 pub fn value(name: &CStr) -> Option<Vec<u8>> {
-    // SAFETY: the name is NUL-terminated; the result is NUL-terminated or null, and copied before
-    // anything could change it.
+    // `true` is `missing_ok`, and `false` is `restrict_privileged`.
+    // SAFETY: the name is NUL-terminated. The result is null or NUL-terminated, and is copied before it can change.
     unsafe {
         let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
         (!value.is_null())
@@ -18,7 +18,7 @@ pub fn value(name: &CStr) -> Option<Vec<u8>> {
 /// Whether a loaded library has defined the parameter. Returns false for a placeholder, which SET creates for an
 /// unknown name.
 pub fn is_defined(name: &CStr) -> bool {
-    // SAFETY: the name is NUL-terminated.
+    // SAFETY: the name is NUL-terminated. `true` is `missing_ok`.
     let flags = unsafe { pg_sys::GetConfigOptionFlags(name.as_ptr(), true) };
     value(name).is_some() && flags as u32 & pg_sys::GUC_CUSTOM_PLACEHOLDER == 0
 }

@@ -112,8 +112,8 @@ impl PreparedPlan {
         generation.get().is_some()
     }
 
-    /// Gets the cached plan, replanning if necessary, and returns its generation, a number that increases with each
-    /// replanning, or `None` if there is no plan. Also invalidates the plan if `expected` is another generation.
+    /// Gets the cached plan, replanning if necessary, and returns its generation, which increases with each replanning,
+    /// or `None` if there is no plan. If `expected` is another generation, discards the plan so the next call replans.
     fn fetch_generation(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
         // as the server's invalidation callbacks do. The plan reference is acquired and released under
@@ -136,8 +136,7 @@ impl PreparedPlan {
         let (Ok(schema), Ok(name)) = (CString::new(table.schema), CString::new(table.name)) else {
             return false;
         };
-        // A concurrent ANALYZE or contract change can invalidate the plan although the table is still the same, so
-        // retry.
+        // A concurrent ANALYZE or contract change can invalidate the plan although the table is the same, so retry.
         for _ in 0..MAX_REVALIDATIONS {
             if !self.refresh() {
                 return false;

@@ -36,8 +36,7 @@ macro_rules! sql_functions {
             extern "C-unwind" fn sql_function_guarded(
                 fcinfo: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
-                // SAFETY: PostgreSQL uses the version-1 calling convention, which the `pg_finfo_` function above
-                // declares.
+                // SAFETY: PostgreSQL uses the version-1 calling convention, which `info` above declares.
                 $crate::pg::memory::allocator::with_spare_block(|| unsafe {
                     $crate::pg::call::dispatch(fcinfo, |call| {
                         let mut _positions = 0..;

@@ -26,6 +26,7 @@ pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
         let rsinfo = (*call.fcinfo).resultinfo.cast::<pg_sys::ReturnSetInfo>();
         let column_types = |descriptor| compat::columns(descriptor).iter().map(|c| c.atttypid);
         for query in queries {
+            // The query has no parameters. Its cursor is unnamed and read-only, and is fetched forward.
             let plan = pg_sys::SPI_prepare_cursor(
                 query.as_ptr(),
                 0,

@@ -25,7 +25,8 @@ thread_local! {
     static LAST_QUEUE_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Sleeps if this backend has run for [`SLICE`] since its last pause. Otherwise the call only reads the clock.
+/// Sleeps if this backend has run for [`SLICE`] since its last pause. The short sleep gives up the CPU. If the time in
+/// the run queue then shows that other processes are competing for it, a long sleep follows.
 pub fn yield_cpu() {
     let is_due = LAST_PAUSE.get().is_none_or(|time| time.elapsed() >= SLICE);
     if is_due {

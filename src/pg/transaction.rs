@@ -50,7 +50,7 @@ thread_local! {
 
 /// Makes this transaction's commit wait for the local WAL flush and the synchronous standbys, even if the transaction
 /// wrote nothing. The commits of the rows that the transaction has read come earlier in WAL, so they become durable
-/// too.
+/// too. Does nothing on a standby, which cannot write WAL.
 pub fn force_synchronous_commit() {
     // SAFETY: `RecoveryInProgress` only reads the recovery state, and may be called at any time.
     if unsafe { pg_sys::RecoveryInProgress() } {
@@ -78,8 +78,9 @@ fn ensure_wal_record() {
     }
 }
 
-/// Runs before COMMIT or PREPARE if [`force_synchronous_commit`] was called, and raises `synchronous_commit` to at
-/// least `on`. `ForceSyncCommit` would not wait for standbys, and makes each of them fsync `pg_control` for the commit.
+/// Completes [`force_synchronous_commit`] before COMMIT or PREPARE: writes the WAL record that it postponed under
+/// Citus, and raises `synchronous_commit` to at least `on`. `ForceSyncCommit` is not used, because it does not wait for
+/// standbys, and makes each of them fsync `pg_control`.
 fn finish_forced_commit() {
     const NAME: &CStr = c"synchronous_commit";
     if citus::is_installed() {
@@ -141,7 +142,7 @@ pub fn commit() {
     }
 }
 
-/// Commits, and begins a transaction at READ COMMITTED with asynchronous commit.
+/// Commits, and begins the transaction for the next step of a purge, at READ COMMITTED and with asynchronous commit.
 pub fn commit_and_begin() {
     commit();
     setting::set_local(c"transaction_isolation", c"read committed");

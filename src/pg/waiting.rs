@@ -61,7 +61,8 @@ fn timer_id() -> c_int {
 }
 
 /// The timer's handler. Requests a query cancel if the backend is waiting for another transaction at trigger depth
-/// `DEPTH`. It runs in a signal handler and takes no locks, so the request can come just after the wait has ended.
+/// `DEPTH`. If a cancel is already pending, it does nothing, so that a user's cancel is not mistaken for a timeout.
+/// This signal handler takes no locks, so the wait may have just ended; dropping [`TimerGuard`] withdraws the request.
 unsafe extern "C-unwind" fn expired() {
     // SAFETY: while MyProc is not null, it and `waitLock` point into mapped shared memory. pg_trigger_depth only reads
     // a variable.
@@ -120,12 +121,12 @@ impl TimerGuard {
 }
 
 impl Drop for TimerGuard {
+    // Stops the timer first, so that it requests no further cancel, and finally resumes the outer deadline, if any.
     // Raises no error, so it is safe during unwinding.
     fn drop(&mut self) {
         reset_timer(None);
         if CANCEL_REQUESTED.swap(false, Ordering::Relaxed) {
             // The wait ended before the cancel was processed, so withdraw the cancel.
-            //
             // SAFETY: writes a backend-local variable.
             unsafe { pg_sys::QueryCancelPending = 0 };
         }
@@ -147,7 +148,7 @@ fn reset_timer(deadline: Option<Deadline>) {
     }
 }
 
-/// Runs `wait`, which must have no side effects, and cancels its lock wait when the limit has passed.
+/// Runs `wait`, which must have no side effects, and cancels its lock wait after `limit`. A zero limit skips `wait`.
 fn wait_with_limit(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
     let Some(limit) = limit else {
         wait();
@@ -167,13 +168,12 @@ fn wait_with_limit(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
     }
 }
 
-/// Waits until a transaction ends, or until the limit passes (`None` for no limit).
+/// Waits until a transaction ends or `limit` passes (`None` for no limit). If it has ended, even a zero limit succeeds.
 pub fn for_transaction(transaction: TransactionId, limit: Option<Duration>) -> Wait {
     if compat::has_ended(transaction) {
         return Wait::Ended;
     }
-    // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock that it waits
-    // for.
+    // SAFETY: `XactLockTableWait` accepts a null relation and TID with `XLTW_None`, and releases the lock itself.
     wait_with_limit(limit, || unsafe {
         pg_sys::XactLockTableWait(
             transaction,
@@ -221,6 +221,7 @@ pub fn with_timeout<T, E>(
     f: impl FnOnce() -> Result<T, E>,
     timed_out: impl Fn() -> E,
 ) -> Result<T, E> {
+    // The timer sees only this backend's waits, so waits on other Citus nodes need a separate limit.
     let f = || citus::limit_remote_waits(limit, f, &timed_out);
     let timer = TimerGuard::start(limit);
     errors::map_pg_error(f, |raised| timer.take_timeout(raised).then(&timed_out))

@@ -27,8 +27,8 @@ impl PlannedCall<'_> {
     /// embedded in the plan. True for a simple query, and for a prepared statement that is planned with its parameter
     /// values.
     pub fn is_one_shot_plan(&self) -> bool {
-        // SAFETY: `ActivePortal` is a backend-local variable. It is null while a simple query is planned, but not
-        // during EXECUTE.
+        // A Bind message pushes an error context callback, and EXECUTE has a portal. A simple query has neither yet.
+        // SAFETY: `ActivePortal` is a backend-local variable.
         let is_simple_query =
             self.error_context.is_none() && unsafe { pg_sys::ActivePortal }.is_null();
         // SAFETY: `glob` is null or the planner's global state.
@@ -43,7 +43,7 @@ impl PlannedCall<'_> {
             if position != n {
                 return argument;
             }
-            // SAFETY: builds new nodes in the planner's memory context. An int4 is passed by value.
+            // SAFETY: builds new nodes in the planner's context. Integers have no collation, and an int4 is by value.
             unsafe {
                 let constant = pg_sys::makeConst(
                     pg_sys::INT4OID,
@@ -72,8 +72,8 @@ impl PlannedCall<'_> {
         })
     }
 
-    /// Whether the first argument, which is the scope, is a NULL constant. Citus 14.0.1 hashes the distribution
-    /// argument without checking for NULL, and crashes the server if its type is text.
+    /// Whether the first argument, the scope by which records are distributed, is a NULL constant. Such a call must not
+    /// be delegated: Citus 14.0.1 hashes a `text` argument without checking for NULL, and crashes the server.
     pub fn has_null_scope(&self) -> bool {
         // SAFETY: a list that is not NIL has a first element. It is read as a Const only if its tag says so.
         unsafe {

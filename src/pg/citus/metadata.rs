@@ -16,7 +16,7 @@ pub fn is_installed() -> bool {
         static IS_LOADED: OnceCell<bool> = const { OnceCell::new() };
     }
     IS_LOADED.with(|loaded| *loaded.get_or_init(|| setting::is_defined(c"citus.version")))
-        // SAFETY: the name is NUL-terminated.
+        // SAFETY: the name is NUL-terminated. `true` is `missing_ok`.
         && unsafe { pg_sys::get_extension_oid(c"citus".as_ptr(), true) } != Oid::INVALID
 }
 
@@ -88,18 +88,18 @@ pub fn callable_function(schema: &str, signature: &str) -> Option<Oid> {
     })
 }
 
-/// Returns the ID of another node on which an open transaction holds `key` (scope, operation, request key) in `table`.
-/// Queries, as the current user, the nodes that store `shard`, or all nodes that store a shard of `table` if `shard` is
-/// `None`. Raises 08006 if the query fails on a node.
+/// Returns the ID of another node on which an open transaction is writing the row of `table` with `key` (scope,
+/// operation, request key), or `None` if there is none. Queries, as the current user, the nodes that store `shard`, or
+/// any shard of `table` if `shard` is `None`. `schema` is the extension's. Raises 08006 if a node's query fails.
 pub fn node_holding_key<'a>(
     table: Oid,
     shard: Option<i64>,
     schema: Text<'a>,
     key: [Text<'a>; 3],
 ) -> Option<i64> {
-    // `idempotency_look` runs on the queried node, where `application_name` starts with `citus_run_command`. The
-    // condition on `application_name` keeps that node from querying other nodes in turn. The query returns the
-    // node's ID if the key is held there, the negated ID if the node failed, and otherwise no row.
+    // This query asks one node, and returns its ID if `idempotency_look` finds a writer there, the negated ID if the
+    // node failed, and otherwise no row. `idempotency_look` can call this function in turn. To end that recursion, the
+    // query does nothing in the remote session, which `application_name` identifies.
     let query =
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,
@@ -131,7 +131,7 @@ fn select_oids(query: &str) -> Vec<Oid> {
     numbers.map(|number| Oid::from(number as u32)).collect()
 }
 
-/// Runs a query of one `bigint` column with the latest snapshot, and returns the values that are not NULL.
+/// Runs a read-only query of one `bigint` column with the latest snapshot, and returns all values that are not NULL.
 fn select_bigints(query: &str, arguments: &[Text<'_>]) -> Vec<i64> {
     let query = CString::new(query).unwrap_or_default();
     let mut datums: Vec<Datum> = arguments

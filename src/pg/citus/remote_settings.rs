@@ -14,7 +14,8 @@ use std::ffi::CString;
 /// transaction holds its key.
 const MIN_LOCK_TIMEOUT_MS: u128 = 100;
 
-/// Makes the other nodes commit the current transaction synchronously. Does nothing without Citus.
+/// Makes the other nodes commit with `synchronous_commit` at `on`, or at `remote_apply` if this session uses that. Does
+/// nothing without Citus.
 pub fn force_synchronous_commit() {
     if is_installed() {
         let level = match setting::value(c"synchronous_commit").as_deref() {
@@ -106,7 +107,7 @@ pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
 fn has_unreadable_offset() -> bool {
     // Only a POSIX specification can have such an offset, and its rules are the same in every year.
     const ANY_TIME: pg_sys::pg_time_t = 1_800_000_000;
-    // The offsets from UTC, in seconds, on either side of the next daylight saving time transition.
+    // The UTC offsets in seconds, before and after the next daylight saving transition. The other outputs are unused.
     let (mut offset_before, mut offset_after) = (0, 0);
     // SAFETY: the session always has a time zone, and the other pointers are valid during the call.
     unsafe {

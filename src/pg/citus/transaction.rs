@@ -36,6 +36,7 @@ fn inside_executor(on_row: &mut dyn FnMut()) {
         static PLAN: OnceCell<pg_sys::SPIPlanPtr> = const { OnceCell::new() };
     }
     const OPENS_TRANSACTION: &CStr = c"citus.function_opens_transaction_block";
+    // With this setting off, Citus would commit even a nested statement on the worker immediately.
     if setting::value(OPENS_TRANSACTION).is_some_and(|value| value == b"off") {
         setting::set_local(OPENS_TRANSACTION, c"on");
     }

@@ -64,8 +64,7 @@ fn count_standbys_at(confirmation: Confirmation, lsn: XLogRecPtr) -> usize {
         Confirmation::Flush => standby.flush,
         Confirmation::Apply => standby.apply,
     };
-    // SAFETY: `SyncRepGetCandidateStandbys` always allocates the array, and returns the number of elements that it has
-    // filled.
+    // SAFETY: `SyncRepGetCandidateStandbys` always allocates the array, and returns the number of filled elements.
     unsafe {
         let mut standbys = core::ptr::null_mut();
         let count = pg_sys::SyncRepGetCandidateStandbys(&mut standbys) as usize;

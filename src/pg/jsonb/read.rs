@@ -176,6 +176,7 @@ impl Cursor {
     /// Returns the current child's type and the start and end offsets of its data, and moves to the next child.
     #[inline]
     fn advance(&mut self, container: Container<'_>) -> (u32, usize, usize) {
+        // Word 0 is the header, so the incremented index is also the word that holds the current child's entry.
         self.index += 1;
         let (entry, start) = (container.read_word(self.index), self.start);
         let has_offset = entry & entry::HAS_OFFSET != 0;

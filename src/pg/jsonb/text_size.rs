@@ -17,7 +17,6 @@ pub struct TextSize {
     pub has_special_number: bool,
 }
 
-/// Computes the text length and nesting depth of a value, without building its text.
 pub fn measure(json: Json<'_>) -> TextSize {
     let root = Node::from_json(json);
     let mut size = TextSize {

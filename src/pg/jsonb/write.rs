@@ -100,7 +100,8 @@ impl<'b> Writer<'b> {
         allocator::push(&mut self.stack, container);
     }
 
-    /// Writes the parent container's entry (type, and length or offset) for the child that was just written.
+    /// Writes the parent container's entry for the child that was just written; the top-level value has none. The entry
+    /// holds the child's type and length, but every 32nd entry holds the end offset instead of the length.
     fn add_entry(&mut self, kind: u32) {
         let Some(parent) = self.stack.last_mut() else {
             return;

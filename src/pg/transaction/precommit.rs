@@ -81,8 +81,8 @@ unsafe extern "C-unwind" fn precommit_callback(event: XactEvent::Type, _argument
     });
 }
 
-/// The `ExecutorEnd` hook. Like [`process_utility`], it runs for the session's unrelated statements too, so it has no
-/// guard, which would copy their errors.
+/// The `ExecutorEnd` hook. Ends the statement, and then registers the check again, so that it stays first. This hook
+/// and [`process_utility`] omit `#[pg_guard]`, which would copy the errors of the session's unrelated statements.
 unsafe extern "C-unwind" fn executor_end(query: *mut pg_sys::QueryDesc) {
     // SAFETY: the server's argument is passed unchanged to the next hook. Nothing here needs dropping.
     unsafe {
