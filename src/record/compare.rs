@@ -45,7 +45,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
         Ok(self.compare(incoming, Report::MismatchOnly)?.is_some())
     }
 
-    /// Returns `None` if `incoming` matches the stored request, and otherwise the differences, which can be empty.
+    /// Returns `None` if `incoming` matches the stored request, and otherwise the paths that differ, if any are known.
     fn compare(
         &self,
         incoming: &IncomingRequest<'a>,
@@ -117,7 +117,8 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     report,
                 ),
                 _ => {
-                    // One of the two messages has no content, so they match only if the other has none either.
+                    // At least one message has no content, so they match only if neither has. A `comparison` without a
+                    // stored message implies content, unless it says that the contract stored nothing to compare.
                     let is_same = message.is_none()
                         && stored.is_none()
                         && comparison.map_or(Ok(true), compares_nothing)?;
@@ -139,6 +140,7 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
         contract: Option<&Contract>,
         report: Report,
     ) -> Result<Option<Vec<Difference>>> {
+        // Fast path: without comparison rules, an equal request matches, and needs no limit check or parsing.
         if comparison.is_none() && stored.is_some_and(|stored| jsonb::equal(stored, incoming)) {
             return Ok(None);
         }

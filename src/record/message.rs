@@ -8,8 +8,7 @@ use crate::record::state::RecordState;
 use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};
 use crate::value::{Json, Row, Value};
 
-/// Decodes a row of `accepted_message`. The table has no state column: JSON null in `comparison` marks a message that
-/// was abandoned or, if `message` is not NULL, a tombstone. Returns `None` for a malformed row.
+/// Decodes a row of `accepted_message`, whose JSON nulls encode the state. Returns `None` for a malformed row.
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
     let &[message, comparison, accepted_at] = row else {
         return None;

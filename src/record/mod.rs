@@ -128,7 +128,6 @@ pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Option<Record<'a>> {
     }
 }
 
-/// Encodes a request as the values of the request columns of `table`.
 pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::request_columns(request),
@@ -138,7 +137,6 @@ pub fn request_columns<'a>(table: RecordTable, request: &StoredRequest<'a>) -> R
     }
 }
 
-/// Encodes a result as the values of the result columns of `table`.
 pub fn result_columns<'a>(table: RecordTable, result: &RecordResult<'a>) -> Row<'a> {
     match table {
         RecordTable::Debits => debit::result_columns(result),

@@ -165,8 +165,8 @@ impl<'a> IncomingRequest<'a> {
     }
 }
 
-/// Returns the values of the `request` and `comparison` columns for a new record. `comparison` is `None` if the whole
-/// body is stored and compared for plain equality.
+/// Returns the values of the `request` and `comparison` columns for a new record. `request` is `None` if the contract
+/// keeps only a digest or nothing. `comparison` is `None` if the whole body is stored and compared for equality.
 fn stored_body<'a>(
     memory: Memory<'a>,
     contract: Option<&Contract>,
@@ -195,8 +195,8 @@ fn stored_body<'a>(
     }
 }
 
-/// Returns the response as it is stored under the contract's `keep_response`. If that is a digest, `identity` (scope,
-/// operation and request key) is hashed into it.
+/// Returns the response as it is stored under the contract's `keep_response`, or `None` if nothing is kept. If a digest
+/// is kept, `identity` (scope, operation and request key) is hashed into it.
 pub fn stored_response<'a>(
     memory: Memory<'a>,
     contract: &Contract,

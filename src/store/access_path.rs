@@ -30,7 +30,7 @@ pub struct AccessPath {
     pub obstacle: Option<String>,
 }
 
-/// The access paths of `account` and the record tables.
+/// The access paths of `account` and the record tables. A session's obstacle takes precedence over a table's.
 pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::lookup(installation);
@@ -50,7 +50,7 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
             obstacle: session_obstacle.map(str::to_owned).or(table_obstacle),
         }
     };
-    // `account` has the same session obstacles as the debits, which update it.
+    // `account` is not a record table, so check the session's obstacles for `Debits`, whose calls update it.
     let account = states.account(installation)?;
     let mut paths = vec![path(ACCOUNT, account, RecordTable::Debits)];
     for layout in LAYOUTS {
@@ -60,9 +60,11 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     Ok(paths)
 }
 
-/// Returns the table's name and a description for each difference between a table and its installed definition.
+/// Lists how `account`, the record tables, `accepted_position` and the attempt history differ from the definitions that
+/// the extension installed. Returns the table's name and a description for each difference.
 pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     let installation = store.installation();
+    // An element has a table, the name of its foreign key if any, and its expected columns, indexes and other objects.
     let mut tables = vec![(installation.account()?, None, layout::account_objects())];
     for layout in LAYOUTS {
         let relation = installation.record_table(layout.table)?;

@@ -10,8 +10,9 @@ use crate::store::statements::Action;
 use crate::store::{layout, Store};
 
 impl Store<'_> {
-    /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates.
-    /// Returns `None` if no prediction is possible, as for a missing account or an insufficient balance.
+    /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates, so
+    /// that the record can be inserted with its response. Returns `None` if the account is missing, its balance is
+    /// insufficient, a table was altered, or [`Store::for_table`] has not chosen a record table.
     pub fn predict_balance(
         &self,
         account_id: i64,
@@ -25,7 +26,7 @@ impl Store<'_> {
         let balance = match self.heap.lock_for_writing(table) {
             Direct::Done(()) => match self.heap.balance(account_id) {
                 Direct::Done(balance) => balance,
-                // `account` has changed during this call.
+                // `account` was altered during this call, so make no prediction.
                 Direct::Declined => None,
             },
             Direct::Declined => self.balance_for_prediction(table, account_id)?,
@@ -33,10 +34,10 @@ impl Store<'_> {
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
 
-    /// Reads the balance for [`Store::predict_balance`] when the call uses SQL, and above READ COMMITTED. Returns `None` if the
-    /// record table or `account` was altered, because an added trigger, constraint or index would see the predicted
-    /// response, which can be wrong. The read itself can use direct access, because the final response comes from the
-    /// balance that the UPDATE returns.
+    /// Reads the balance for [`Store::predict_balance`] if the call uses SQL or runs above READ COMMITTED. Returns
+    /// `None` if the account is missing. Also returns `None` if `table` or `account` was altered, because an added
+    /// trigger, constraint or index would see the predicted response, which can be wrong. Even a call that uses SQL may
+    /// read directly here, because its final response comes from the UPDATE.
     fn balance_for_prediction(&self, table: RecordTable, account_id: i64) -> Result<Option<i64>> {
         let installation = self.installation();
         let account = installation.account()?.oid;
@@ -61,7 +62,7 @@ impl Store<'_> {
     }
 
     /// Debits or credits an account, waiting for its row lock. Returns the new balance, or `None` if no row was
-    /// updated.
+    /// updated, as for a missing account or an insufficient balance.
     pub fn update_balance(
         &self,
         account_id: i64,
@@ -108,8 +109,8 @@ impl Store<'_> {
 
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // Direct access to `account` proves that it has no row security, so skip the lookup. Above READ COMMITTED, do
-        // not skip it, because its result must be cached at the same point of the call as with SQL.
+        // Direct access to `account` proves that it has no row security, so READ COMMITTED skips the lookup. Other
+        // levels must match SQL even if row security is enabled later in the call, so they cache the result now.
         let skips_lookup = transaction::is_read_committed() && self.heap.accesses_account();
         !skips_lookup && self.has_row_security()
     }

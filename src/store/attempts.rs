@@ -27,7 +27,7 @@ impl<'a> Store<'a> {
     }
 
     /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked up.
-    /// A concurrent change that starts later is detected when this call writes the record.
+    /// Skips the probe if that lookup saw no sign of a writer: this call's write still detects a later change.
     pub fn is_being_changed(&self, identity: Identity<'a>) -> Result<bool> {
         Ok(!self.heap.take_uncontended() && self.probe_holder(identity)?.transaction().is_some())
     }
@@ -89,7 +89,6 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Appends an entry to the history of a key.
     pub fn add_history(
         &self,
         identity: Identity<'a>,

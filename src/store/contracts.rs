@@ -55,7 +55,8 @@ pub fn lookup(
     Ok(contract)
 }
 
-/// Reads an operation's contract with the latest snapshot. Returns the default contract if it has no row.
+/// Reads an operation's contract with the latest snapshot. Returns the default contract if it has no row. A row that
+/// cannot be decoded is reported as written by a later version of the extension.
 fn read(installation: &Installation, memory: Memory<'_>, operation: Text<'_>) -> Result<Contract> {
     let table = installation.contracts()?;
     let plan =

@@ -60,7 +60,7 @@ impl CallerGrants {
             Vec::new()
         } else {
             let all = all_grants(installation, memory, table)?;
-            // Check the user's membership once for each run of grants to the same role.
+            // Group consecutive grants to the same role, so that each group needs only one membership check.
             let by_role = all.grants.chunk_by(|(a, _), (b, _)| a == b);
             let applicable = by_role.filter(|grants| roles::has_privileges_of(user, grants[0].0));
             allocator::collect(applicable.flatten().map(|(_, grant)| grant.clone()))
@@ -77,7 +77,8 @@ impl CallerGrants {
     }
 }
 
-/// Returns the grants of all roles. Any change to their table starts a new epoch, in which it is read again.
+/// Returns the grants of all roles from `table`, which is `idempotency_grant`, and caches them until it changes. Skips
+/// a row that cannot be decoded, such as one with an unknown access level, so that it grants nothing.
 fn all_grants(
     installation: &Installation,
     memory: Memory<'_>,

@@ -71,8 +71,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Counts a wait in the metrics, at most once per call. It does not wait; callers normally count first and then
-    /// wait.
+    /// Counts a wait in the metrics, at most once per call. It does not itself wait.
     pub fn count_wait(&self, operation: Operation<'_>) {
         if !self.has_waited.replace(true) {
             counters::count(operation.name().bytes(), Count::Waited);

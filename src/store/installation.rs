@@ -13,7 +13,6 @@ use core::cell::RefCell;
 use pgrx::pg_sys::Oid;
 use std::rc::Rc;
 
-/// The extension's tables.
 #[derive(Clone, Copy, Debug)]
 enum ExtensionTable {
     Grants,
@@ -133,7 +132,7 @@ impl Installation {
         Ok(installation)
     }
 
-    /// The installation that this session used most recently, looked up again if it is stale.
+    /// The session's last cached installation, looked up again if stale. `None` if there is none or its schema is gone.
     pub fn last_used() -> Option<Rc<Installation>> {
         let last = CURRENT.with_borrow(Option::clone)?;
         if last.is_current() {
@@ -144,13 +143,14 @@ impl Installation {
             .map(Rc::new)
     }
 
-    /// Finds the extension's tables in the catalog, and watches them for invalidations.
+    /// Finds the extension's tables in the catalog, and watches them for invalidations. If the schema has been dropped,
+    /// reports `account` as missing, with an empty schema name.
     fn from_catalog(extension: Oid, namespace: Oid) -> Result<Installation> {
         // Read the invalidation counter first, so that an invalidation during the lookup marks the result as stale.
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace)
             .ok_or_else(|| Error::no_table(ACCOUNT, "").in_table("", ACCOUNT))?;
-        // Until the tables' OIDs are known, an invalidation of any relation must count as a change.
+        // The tables' OIDs are not known yet. Watching the invalid OID makes any relation's invalidation count.
         extension::watch_tables(vec![Oid::INVALID]);
         let tables = TABLES.map(|member| lookup_member(member, namespace, extension));
         let oids = tables.iter().map(|found| match found {

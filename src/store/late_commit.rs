@@ -49,8 +49,8 @@ pub fn clear() {
     HAS_WRITTEN.set(false);
 }
 
-/// Adds the transaction to `idempotency_late_transaction` if it wrote records and commits late or is being prepared.
-/// This runs before every commit of the session, so the cheapest tests come first.
+/// Adds the transaction to `idempotency_late_transaction` if it wrote records and commits late. PREPARE TRANSACTION
+/// (`is_prepared`) always counts as late. This runs before every commit, so the cheapest tests come first.
 pub fn insert_if_late(is_prepared: bool) {
     let (true, Some(earliest_time)) = (HAS_WRITTEN.get(), EARLIEST_TIME.get()) else {
         return;
@@ -64,8 +64,8 @@ pub fn insert_if_late(is_prepared: bool) {
     }
 }
 
-/// Inserts the IDs of this transaction and its subtransactions into `idempotency_late_transaction`. A prepared
-/// transaction gets no `seen_at`, because its commit time is not known yet.
+/// Inserts the IDs of this transaction and its subtransactions into `idempotency_late_transaction`, if that exists.
+/// `seen_at` is the commit time, or NULL for a prepared transaction, whose commit time is not known yet.
 fn insert_transaction_ids(installation: &Installation, is_prepared: bool, earliest_time: i64) {
     let Ok(table) = installation.late_transactions() else {
         return;
@@ -84,7 +84,7 @@ fn insert_transaction_ids(installation: &Installation, is_prepared: bool, earlie
             Value::Timestamp(transaction::clock())
         };
         let columns = LateColumns::lookup(table.oid);
-        // The table of 0.1.0 has no ranges of IDs, and uses the constant statement `Action::InsertLate` instead.
+        // `statement` is `None` for version 0.1.0, whose table has no ID ranges and needs `Action::InsertLate`.
         let generate = || late::insert(&installation.schema, columns.has_periods);
         let statement = columns.has_ranges.then(generate);
         let arguments = [

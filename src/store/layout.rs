@@ -163,7 +163,6 @@ static REQUESTS: Layout = Layout {
 /// The layouts of all four record tables.
 pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &MESSAGES, &REQUESTS];
 
-/// Returns the layout of a record table.
 pub fn lookup(table: RecordTable) -> &'static Layout {
     match table {
         RecordTable::Debits => &DEBITS,
@@ -221,7 +220,7 @@ impl Layout {
     }
 }
 
-/// Whether a constraint is the primary key, or its temporary copy during REINDEX CONCURRENTLY.
+/// Whether a constraint is ON CONFLICT's arbiter: the primary key, or its temporary copy during REINDEX CONCURRENTLY.
 pub fn is_arbiter(primary_key: &str, constraint: &str) -> bool {
     constraint.strip_prefix(primary_key).is_some_and(|suffix| {
         suffix.is_empty() || suffix.starts_with("_ccnew") || suffix.starts_with("_ccold")
@@ -262,7 +261,7 @@ fn columns_and_primary_key<'c>(
     columns.map(column_object).chain([index]).collect()
 }
 
-/// Describes a column by type OID, collation, nullability and default.
+/// Describes a column by type OID, collation ("C" for text), nullability and default, for comparison with the catalog.
 pub fn column_object(column: &Column) -> TableObject {
     let type_oid = values::type_of(column.kind).to_u32();
     let collation = match column.kind {

@@ -88,7 +88,7 @@ fn get_or_prepare(
         }
         cache.plans.get(&key).copied()
     });
-    // `PLANS` must not be borrowed while `prepare` runs, because preparing a statement can reenter this function.
+    // `prepare` can reenter this function, so `PLANS` is not borrowed meanwhile, and its schema is checked again.
     if let Some(plan) = cached {
         return plan;
     }

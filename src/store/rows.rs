@@ -7,13 +7,12 @@ use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, Record};
 use crate::store::{Author, Store};
 use crate::value::{Row, Value};
 
-/// Decodes a row into a record.
 pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Result<Record<'a>> {
     record::read(table, row).ok_or(Error::InvalidRecord)
 }
 
 impl<'a> Store<'a> {
-    /// Decodes the row of an attempt, and remembers its `xmin` for the durability wait.
+    /// Decodes the row of an attempt, and notes its `xmin`, so that a replay can wait until that commit is durable.
     pub(super) fn decode_attempt(&self, row: &[Value<'a>]) -> Result<AttemptRecord<'a>> {
         let found = AttemptRecord::read(row).ok_or(Error::InvalidRecord)?;
         self.note_xmin(found.xmin);

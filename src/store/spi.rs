@@ -1,5 +1,5 @@
 //! The SQL access path: prepared SPI statements. It supports altered tables, and defines the behavior that direct
-//! access must match.
+//! access must match. Reads use `without_index_locks`, because keeping those locks could deadlock with REINDEX.
 
 mod attempts;
 mod messages;
@@ -23,8 +23,7 @@ use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 
 impl<'a> Store<'a> {
-    /// Removes the last column of a lookup's row, which is `xmin`, and remembers it for the durability wait. Returns
-    /// the other columns.
+    /// Returns a lookup's row without its last column, `xmin`, which it passes to [`Store::note_xmin`].
     fn strip_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
         let [columns @ .., xmin] = row else {
             return row;
@@ -49,7 +48,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Runs a statement that changes a record table, and notes the write for the check of late commits.
+    /// Runs a statement that changes a record table. Notes the write, so that the purge learns of a delayed commit.
     fn write_records(
         &self,
         action: Action,
@@ -75,8 +74,8 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Runs a statement that may select `xmin` as the table's owner. If the owner lacks the privilege to read `xmin`,
-    /// the statement returns a placeholder instead.
+    /// Like `run_as_owner`, for a statement that may read `xmin`. That needs the table-level SELECT privilege. If the
+    /// owner lacks it, the statement uses the placeholder `UNKNOWN_XMIN` instead of failing.
     fn run_with_xmin(
         &self,
         relation: TableRef,
@@ -105,7 +104,7 @@ impl<'a> Store<'a> {
     }
 
     /// Runs a statement on `account`, and returns the balance in its result, or `None` if there is no row. It runs as
-    /// the caller if row security applies to the caller, and otherwise as the table's owner.
+    /// the caller if row security applies to the caller, and otherwise as the owner, exempt from row security.
     fn run_on_account(&self, action: Action, arguments: &[Value<'a>]) -> Result<Option<i64>> {
         let account = self.installation.account()?;
         let types = [ColumnType::Bigint];
@@ -124,7 +123,8 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Runs a statement as the current role and returns its rows.
+    /// Runs a statement on `relation` as the current role, and returns its rows. `run_as` only selects the cached plan,
+    /// so the caller must already have switched to that role.
     fn run(
         &self,
         relation: TableRef,
@@ -171,8 +171,7 @@ impl<'a> Store<'a> {
             layout::is_arbiter(primary_key, &constraint).then_some(Error::Serialization)
         };
         let timeout_error = || Self::fail_with_timeout(operation);
-        // Another transaction may have inserted the key since this call last checked. The limit applies only to the
-        // wait for that transaction, not to waits in a foreign key check or a trigger.
+        // The deadline limits only the wait for a concurrent insert, not waits in a foreign key check or a trigger.
         let limited_insert = || Self::with_deadline(deadline, insert, timeout_error);
         errors::map_pg_error(limited_insert, translate)
     }
@@ -206,7 +205,8 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
-        // Without a deadline, the INSERT waits for a concurrent insert of the key, but does not report that it did.
+        // Without a deadline, the INSERT can wait for a concurrent insert without reporting it. So probe first to count
+        // that wait in the metrics, unless the last lookup found no index entry for the key.
         if !new.deadline.is_finite() && !self.was_absent.take() {
             self.count_wait_if_held(new.identity)?;
         }
@@ -234,7 +234,8 @@ impl<'a> Store<'a> {
         finished.map(drop).ok_or(Error::RecordMissing)
     }
 
-    /// Deletes the record of a request that this call has reserved, which frees its key.
+    /// Deletes the record that this call has reserved, which frees its key. Fails if no row is deleted, or if the
+    /// record is not in `idempotency_record`, the only table that the statement covers.
     pub fn delete_reservation(&self, identity: Identity<'a>) -> Result<()> {
         let layout = layout::lookup(identity.table());
         if layout.table != RecordTable::Requests {
@@ -246,7 +247,7 @@ impl<'a> Store<'a> {
         deleted.map(drop).ok_or(Error::RecordMissing)
     }
 
-    /// Stores the result of a record and returns its `created_at`. Fails unless the record is in state `expected`.
+    /// Stores a result in `idempotency_record`, and returns `created_at`. Fails unless the state is `expected`.
     pub(super) fn transition_by_sql(
         &self,
         identity: Identity<'a>,
@@ -261,7 +262,7 @@ impl<'a> Store<'a> {
         changed.ok_or(Error::RecordMissing)
     }
 
-    /// Runs the query `action` on one account, and returns its balance, or `None` if there is no visible row.
+    /// Runs `Action::Balance` or `Action::LockAccountKey`, and returns the balance, or `None` if no row is visible.
     pub(super) fn select_balance(&self, action: Action, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.table {
             // Lock order: the record table, then `account`.

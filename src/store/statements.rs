@@ -98,7 +98,6 @@ pub fn build(action: Action, schema: &str) -> Statement {
     }
 }
 
-/// Quotes an identifier.
 pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -105,8 +105,8 @@ impl HeapAccess<'_> {
         Direct::Done(())
     }
 
-    /// Reads the account's balance directly, even if the rest of the call uses SQL. The balance is `None` if the
-    /// account does not exist. The caller must have locked `account`.
+    /// Reads the balance directly with a new handle, even if the rest of the call uses SQL. The balance is `None` if
+    /// the account is missing. Declines if `account` was altered. The caller must have locked that table.
     pub fn peek_balance(&self, account_id: i64) -> Result<Direct<Option<i64>>> {
         let account = self.installation.account()?.oid;
         Ok(match self.states.account(&self.installation)? {
@@ -142,6 +142,7 @@ impl HeapAccess<'_> {
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
             return Ok(Direct::Declined);
         };
+        // If `open_account` waited for its lock, it has discarded the row that `sees_account` read. Then read it again.
         let found = match self.last_account.take() {
             Some(row) => Direct::Done(Some(row)),
             None => self.fetch_account(&open, account_id, Scan::ToFirstRow),
@@ -161,7 +162,7 @@ impl HeapAccess<'_> {
             // SAFETY: the row was read from this table in this transaction.
             match unsafe { write_balance(&open, &mut row, new_balance) } {
                 UpdateResult::Done => break Some(new_balance),
-                // Lock the row's latest version and retry with its balance, as an UPDATE does.
+                // As an UPDATE does, lock the latest version and retry, unless it was deleted or has another ID.
                 UpdateResult::ConcurrentlyUpdated(lock_mode) => {
                     // SAFETY: the update of `row.tid` has just returned `lock_mode`, and the slot holds an account.
                     let latest = unsafe {
@@ -185,7 +186,7 @@ impl HeapAccess<'_> {
     }
 
     /// [`Self::update_balance`] above READ COMMITTED. Fails with 40001 if the row has changed since the snapshot.
-    /// Declines unless the first visible row can take the amount, because an UPDATE would then scan further.
+    /// Leaves a missing account, an insufficient balance and an overflow to SQL, whose UPDATE may scan further rows.
     fn update_visible_balance(
         &self,
         account_id: i64,

@@ -20,7 +20,8 @@ use pgrx::pg_sys::{self, TupleTableSlot};
 const TABLE: RecordTable = RecordTable::Requests;
 
 impl<'a> HeapAccess<'a> {
-    /// Reads the row of a record, including its attempt columns and, as the last column, its `xmin`.
+    /// Reads the row of a record, including its attempt columns and, as the last column, its `xmin`. Remembers its TID
+    /// for `change_attempt`, and whether there was any sign of a concurrent writer for `take_uncontended`.
     pub fn find_attempt(&self, identity: Identity<'a>) -> Direct<IndexLookup<Row<'a>>> {
         self.attempt_tid.set(None);
         self.is_uncontended.set(false);
@@ -46,8 +47,9 @@ impl<'a> HeapAccess<'a> {
         self.is_uncontended.take()
     }
 
-    /// Inserts the record of a first attempt and returns its `created_at`, or `None` if the key is taken. `was_absent`
-    /// is whether the key had no index entry at the last lookup.
+    /// Inserts a record with the attempt columns `attempt`, and returns its `created_at`, or `None` if the key is
+    /// taken. With a finite deadline, it never waits, so an uncommitted insert of the key also counts as taken.
+    /// `was_absent` is whether the key had no index entry at the last lookup.
     pub fn reserve_attempt(
         &self,
         new: &NewRecord<'_, 'a>,
@@ -160,6 +162,6 @@ impl<'a> HeapAccess<'a> {
         let TableState::AsInstalled(columns) = self.states.auxiliary(table) else {
             return None;
         };
-        self.open_table(&Cell::new(None), table, columns, lock)
+        self.open_table(&Cell::new(None), table, columns, lock) // These tables keep no handle.
     }
 }

@@ -28,7 +28,8 @@ use std::rc::Rc;
 /// Returns the reason why this session cannot use direct access for calls on a record table, or `None` if nothing in
 /// the session prevents it.
 pub fn obstacle(table: RecordTable) -> Option<&'static str> {
-    // A batch inserts messages without a lookup, so it would miss a deleted record that an older snapshot still sees.
+    // Above READ COMMITTED, messages need SQL: a batch inserts without a lookup, so it would miss a deleted record that
+    // the snapshot still sees. READ UNCOMMITTED passes neither test below, so it always uses SQL.
     let allows_xact_snapshot = table != RecordTable::Messages;
     let is_level_supported = transaction::is_read_committed()
         || (allows_xact_snapshot && transaction::uses_xact_snapshot());
@@ -81,7 +82,6 @@ impl ColumnNumbers {
         row
     }
 
-    /// The values of a result, paired with their attribute numbers.
     pub fn result_values<'a>(&self, result: &Row<'a>) -> Vec<(i16, Value<'a>)> {
         numbered(&self.result, result).collect()
     }
@@ -215,8 +215,8 @@ pub fn read(relation: TableRef) -> TableState {
     state.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// Describes every difference between a table and its installed definition. `foreign_key` is the name of the table's
-/// foreign key to `account`, if it has one.
+/// Describes every difference between a table and its installed definition, or none if the table has been dropped.
+/// `foreign_key` is the name of the table's foreign key to `account`, if it has one.
 pub fn changes(
     relation: TableRef,
     foreign_key: Option<&str>,
@@ -280,7 +280,7 @@ fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligib
     })
 }
 
-/// Returns the column numbers for direct access to `account`, or the reason why the table needs SQL.
+/// Returns the column numbers of `account`, which has no foreign key (`None`), or the reason why it needs SQL.
 fn check_account_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     require_objects(table, None, &layout::account_objects())?;
     Ok(ColumnNumbers {
@@ -290,7 +290,7 @@ fn check_account_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     })
 }
 
-/// Returns the column numbers for direct access to the attempt history, or the reason why the table needs SQL.
+/// Returns the column numbers of the attempt history, which has no foreign key (`None`), or why it needs SQL.
 fn check_history_table(table: &CatalogTable) -> Eligible<ColumnNumbers> {
     require_objects(table, None, &layout::auxiliary_objects(&HISTORY))?;
     Ok(ColumnNumbers {

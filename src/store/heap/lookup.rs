@@ -1,4 +1,4 @@
-//! Looks up rows through a table's primary key index.
+//! Looks up rows through a table's primary key index. Slots are dropped explicitly, so their `reglist` is null.
 
 use crate::identity::KeyValues;
 use crate::pg::memory::allocator;
@@ -91,7 +91,7 @@ impl OpenTable<'_> {
         }
     }
 
-    /// Like [`Self::lookup`] for several keys, with one snapshot and one scan.
+    /// Like [`Self::lookup`] for several keys, with one snapshot and one scan. Only for READ COMMITTED.
     pub fn lookup_many<T>(
         &self,
         keys: &[KeyValues<'_>],
@@ -144,7 +144,8 @@ impl OpenTable<'_> {
     }
 }
 
-/// Stores the first visible row of an index scan in the slot.
+/// Stores the first visible row of an index scan in the slot. Reads the first index entry separately from its row, to
+/// distinguish `NoEntry` from `NotVisible`.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The scan has just started, and the slot belongs to its table.

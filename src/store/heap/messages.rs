@@ -98,7 +98,7 @@ impl<'a> HeapAccess<'a> {
     }
 }
 
-/// Returns the values of a message's new record, with their attribute numbers. `record_values` ignores the deadline.
+/// Returns a message's new row as attribute numbers and values. `updated_account` and `deadline` do not affect it.
 fn message_values<'a>(
     open: &OpenTable<'_>,
     subscriber: Text<'a>,

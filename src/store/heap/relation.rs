@@ -53,7 +53,6 @@ pub fn close(handles: [Option<Handle>; 2]) {
     }
 }
 
-/// The result of opening a table.
 pub struct Opened {
     pub handle: Handle,
     /// Whether the call had to wait for the table lock.
@@ -99,6 +98,7 @@ impl Handle {
                     waited: false,
                 })
             }
+            // The lock is too weak. Skip the destructor, because `Relations::open` reuses or closes the relations.
             Some(handle) => {
                 let relations = handle.relations;
                 core::mem::forget(handle);
@@ -118,7 +118,8 @@ impl Handle {
 }
 
 impl Relations {
-    /// Locks and opens a table with its primary key index, and also returns whether it waited for the lock.
+    /// Locks and opens a table with its primary key index, and also returns whether it waited for the lock. Reuses
+    /// `previous` if the lock is granted at once. Returns `None` if the table was dropped or has no primary key.
     ///
     /// # Safety
     /// Called inside `pg_guard_ffi_boundary`. If `previous` is given, it is table `oid`, already open with a weaker

@@ -1,4 +1,4 @@
-//! Fetches and locks row versions by TID.
+//! Fetches and locks row versions by TID. Slots are dropped explicitly, so their `reglist` is null.
 
 use crate::pg::unguarded;
 use crate::store::heap::relation::OpenTable;
@@ -57,7 +57,7 @@ unsafe fn lock_tuple<T>(
         let (slot, result) = pg_sys::ffi::pg_guard_ffi_boundary(|| {
             let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
             let mut failure = pg_sys::TM_FailureData::default();
-            let command = unguarded::GetCurrentCommandId(false);
+            let command = unguarded::GetCurrentCommandId(false); // Does not mark the ID as used.
             unguarded::PushActiveSnapshot(unguarded::GetTransactionSnapshot());
             let result = tuple_lock(
                 table,

@@ -1,4 +1,5 @@
-//! Inserts and updates rows through the table access method, with the same steps as the executor.
+//! Inserts and updates rows through the table access method, with the same steps as the executor. A new row has no old
+//! version, so `build_slot` gets a null `from`, and `insert_index_entry` gets `is_unchanged` as false.
 
 use crate::pg::{compat, unguarded, values};
 use crate::store::heap::relation::OpenTable;
@@ -17,7 +18,6 @@ const MAX_INDEX_COLUMNS: usize = 4;
 /// [`OpenTable::columns`], which was compared with the catalog when the table was locked.
 pub type ColumnValues<'c, 'a> = &'c [(i16, Value<'a>)];
 
-/// The outcome of an insert.
 pub struct InsertResult {
     /// False if the key is taken.
     pub is_inserted: bool,
@@ -50,7 +50,7 @@ pub unsafe fn insert(
         if unsafe { insert_speculative(open, columns) } {
             break true;
         }
-        was_absent = false;
+        was_absent = false; // The insert conflicted, so the next try must check and wait.
     };
     InsertResult {
         is_inserted,
@@ -89,7 +89,7 @@ unsafe fn insert_speculative(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>
             (*table_am).tuple_insert_speculative,
             (*table_am).tuple_complete_speculative,
         ) else {
-            return false;
+            return false; // Not reached: a heap table has both callbacks.
         };
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
@@ -97,6 +97,7 @@ unsafe fn insert_speculative(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>
             let xid = unguarded::GetCurrentTransactionId();
             let token = unguarded::SpeculativeInsertionLockAcquire(xid);
             let command = unguarded::GetCurrentCommandId(true);
+            // No insert options (0), and no bulk insert state (null).
             insert(table, slot, command, 0, core::ptr::null_mut(), token);
             let (key, check) = (&open.columns.key, IndexUniqueCheck::UNIQUE_CHECK_PARTIAL);
             let is_inserted = insert_index_entry(table, index, key, slot, check, false);
@@ -213,7 +214,7 @@ unsafe fn insert_index_entry(
     }
 }
 
-/// Adds a row to the index of unfinished attempts if the row has a lease.
+/// Adds a row to the index of unfinished attempts, if the table has that index and `lease_until` is not NULL.
 ///
 /// # Safety
 /// Called inside `pg_guard_ffi_boundary`. The table is locked for writing, and the slot holds a row that was stored in
@@ -235,7 +236,6 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     }
 }
 
-/// The outcome of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateResult {
     Done,
@@ -312,6 +312,8 @@ mod contention {
             let info =
                 pg_sys::palloc0(size_of::<pg_sys::ResultRelInfo>()).cast::<pg_sys::ResultRelInfo>();
             (*info).type_ = pg_sys::NodeTag::T_ResultRelInfo;
+            // Range table index 1, no partition root, and no instrumentation. Below, `true` prepares the indexes for a
+            // speculative insertion, and the primary key is the only arbiter.
             pg_sys::InitResultRelInfo(info, table, 1, core::ptr::null_mut(), 0);
             pg_sys::ExecOpenIndices(info, true);
             let index_oid = (*open.index()).rd_id;

@@ -38,7 +38,8 @@ impl<'a> HeapAccess<'a> {
         let is_inserted = unsafe { write::insert_nowait(&open, &row) }.is_inserted;
         // In an unaltered table, the only trigger on INSERT is that of the foreign key.
         let needs_key_check = open.has_enabled_insert_trigger();
-        // An INSERT releases its locks on the index, so that ALTER INDEX does not wait for the transaction.
+        // As an INSERT does, unlock the index, so that ALTER INDEX does not wait for the transaction. There are two
+        // locks to release: first the insert's write lock, and then the handle's read lock.
         // SAFETY: the index is open, and the insert has locked it once in this mode.
         unsafe {
             pg_sys::UnlockRelationOid((*open.index()).rd_id, pg_sys::RowExclusiveLock as i32)

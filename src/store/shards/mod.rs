@@ -26,8 +26,8 @@ use crate::value::{ColumnType, Value};
 const LOCK: &str = "pg_catalog.lock_shard_metadata(5, ARRAY[shardid])";
 
 impl<'a> Store<'a> {
-    /// Runs `statement` in an installation that has distributed tables. Locks the affected shards first. If the
-    /// statement writes to a shard, notifies `pg::citus`, which makes the commit atomic across nodes.
+    /// Runs `statement`, which executes `action`, in an installation that has distributed tables. Locks the affected
+    /// shards first. If the statement writes to a shard, notifies `pg::citus`, which makes the commit atomic.
     pub(super) fn on_shards<T>(
         &self,
         table: TableRef,
@@ -45,6 +45,8 @@ impl<'a> Store<'a> {
                     AttemptAction::Find | AttemptAction::History | AttemptAction::ListStaleOnShards
                 )
         );
+        // `shard` is the one shard that was locked, if any. The first three arms are statements that span shards, so
+        // their arguments are not a key. Passing no arguments to `lock_shard` locks all shards.
         let shard = match action {
             Action::Purge(PurgeAction::PurgeShards | PurgeAction::PurgeUnfinished) => {
                 self.lock_for_purge(arguments)?;
@@ -76,7 +78,8 @@ impl<'a> Store<'a> {
     /// shards directly instead of through [`Store`], so `on_shards` does not lock them.
     pub fn prepare_import(&self, identity: Identity<'a>) -> Result<()> {
         let table = self.installation.record_table(identity.table())?;
-        // Without a key, `lock_shard` locks all shards. With the key, it also checks the connection to its shard.
+        // Without a key, `lock_shard` locks all shards. With the key, it also checks the connection to its shard. An
+        // import writes, so `is_read` is false.
         self.lock_shard(table, &[], false)?;
         self.lock_shard(table, identity.key().values(), false)
             .map(drop)
@@ -108,6 +111,7 @@ impl<'a> Store<'a> {
         self.installation.is_distributed(table) && !key_columns(table).is_empty()
     }
 
+    /// Whether the call could lose a write to a shard move, which requires a Citus worker and a call that can write.
     fn must_lock_shards(&self, table: TableRef) -> bool {
         self.installation.is_cluster_worker()
             && self.has_shards(table)
@@ -115,8 +119,9 @@ impl<'a> Store<'a> {
             && !transaction::is_read_only()
     }
 
-    /// On a Citus worker, locks the shard that the statement's arguments identify, and returns its ID. If they do not
-    /// identify a single shard, locks all shards of the table and returns `None`.
+    /// Takes the lock that blocks moves on the shard that `arguments` identify, and returns the shard's ID. If they
+    /// identify no single shard, locks all shards and returns `None`. Also returns `None` if the call needs no shard
+    /// locks. `is_read` is whether the statement only reads.
     fn lock_shard(
         &self,
         table: TableRef,
@@ -153,7 +158,7 @@ impl<'a> Store<'a> {
         Ok(Some(shard))
     }
 
-    /// Locks all shards of the table that a purge statement reads. The first of `arguments` is that table's OID.
+    /// Locks all shards (`&[]`) of the table to purge, if it is distributed. The first of `arguments` is its OID.
     fn lock_for_purge(&self, arguments: &[Value<'a>]) -> Result<()> {
         let mut tables = self.installation.distributed_tables();
         let is_purged = |&table: &TableRef| arguments.first() == Some(&table_argument(table).0);
@@ -163,8 +168,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Locks the shards in which `forget_scope` or `forget_request` erases data. `arguments` starts with the scope,
-    /// followed by the scope parsed as an account ID (NULL if it is not one).
+    /// Locks the shards in which `forget_scope` or `forget_request` erases data. `arguments` starts with the scope, and
+    /// then the scope as an account ID. If that is NULL, the tables keyed by account have nothing to erase.
     fn lock_for_erasure(&self, arguments: &[Value<'a>]) -> Result<()> {
         for table in self.installation.distributed_tables() {
             let key = match (key_columns(table).first(), arguments) {
@@ -199,7 +204,8 @@ impl<'a> Store<'a> {
         shard.ok_or(Error::Serialization)
     }
 
-    /// Fails with 40001 if Citus would send the current role's statements to a node that no longer has the shard.
+    /// Fails with 40001 if Citus would send the current role's statements to a node that no longer has the shard. Asks
+    /// that node for its Citus group ID, and skips the check if the function for that is missing or not executable.
     fn check_connection(&self, table: TableRef, key: ShardKey<'a>, shard: i64) -> Result<()> {
         let schema = &self.installation.schema;
         if citus::callable_function(schema, "idempotency_node_group()").is_none() {

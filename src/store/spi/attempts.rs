@@ -1,4 +1,5 @@
-//! The SQL access path for attempts. `store/attempts.rs` calls the functions whose names end in `_by_sql`.
+//! The SQL access path for attempts: records that are committed before their external effect. Reads use
+//! `without_index_locks`, because keeping those locks could deadlock with REINDEX.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, RecordTable};
@@ -25,7 +26,8 @@ impl<'a> Store<'a> {
         layout::lookup(RecordTable::Requests)
     }
 
-    /// Runs a statement as the table's owner.
+    /// Runs an attempt statement as the table's owner, with the isolation level's usual snapshot. Some of them read
+    /// `xmin`, which the owner may lack the privilege for, so `run_with_xmin` substitutes a placeholder if necessary.
     fn run_attempt_action(
         &self,
         relation: TableRef,
@@ -36,7 +38,7 @@ impl<'a> Store<'a> {
         self.run_with_xmin(relation, Action::Attempt(action), arguments, result_types)
     }
 
-    /// Runs a query as the table's owner, with the latest snapshot at any isolation level.
+    /// Like `run_attempt_action`, but runs a query with the latest snapshot at any isolation level.
     fn read_latest(
         &self,
         relation: TableRef,
@@ -125,7 +127,8 @@ impl<'a> Store<'a> {
         Ok(returned_created_at(&rows))
     }
 
-    /// Stores `result` and the attempt columns `attempt`. Returns false if the record no longer equals `found`.
+    /// Stores `result` and the attempt columns `attempt`. Returns false if the record no longer equals `found`, whose
+    /// `xmin`, state and attempt columns are passed to the UPDATE's WHERE clause.
     pub(in crate::store) fn change_attempt_by_sql(
         &self,
         identity: Identity<'a>,
@@ -153,8 +156,8 @@ impl<'a> Store<'a> {
         Ok(!changed.is_empty())
     }
 
-    /// Locks and returns the attempts whose lease has expired, oldest first, followed by released attempts. Skips
-    /// locked rows.
+    /// Locks and returns up to `query.max_rows` pending attempts that have no valid lease: first the expired ones,
+    /// oldest first, and then the released ones, which have no worker. Skips rows that another transaction has locked.
     ///
     /// Lists the candidates first and locks them by key, because Citus cannot lock rows on several shards in one
     /// statement.
@@ -170,7 +173,8 @@ impl<'a> Store<'a> {
             let (mut locked, mut tried) = (Vec::new(), HashSet::new());
             let mut limit = query.max_rows;
             loop {
-                // List more candidates than needed, because concurrent transactions may have locked the first ones.
+                // List more candidates than needed, because other transactions may have locked the first ones. Each
+                // pass lists from the start again, so `tried` skips the candidates of earlier passes.
                 limit = limit.saturating_mul(4);
                 let candidates = self.list_stale(relation, query, limit)?;
                 allocator::reserve(|| tried.try_reserve(candidates.len()));
@@ -258,7 +262,7 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Reads the provider secret. If it is missing, inserts it and reads again. Fails with 40001 after two tries.
+    /// Reads the provider secret. If it is missing, inserts it and reads again. Fails with 40001 if that finds none.
     pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let table = self.installation().secret()?;
         for _ in 0..2 {

@@ -1,4 +1,5 @@
-//! The statements on `idempotency_late_transaction`, and the parts of a purge that read it.
+//! The statements on `idempotency_late_transaction`, and the parts of a purge that read it. A transaction is late if it
+//! commits long after its records' timestamps. Their retention then counts from its commit, `seen_at`.
 //!
 //! A purge applies the rule of `idempotency_visible_at()`, but searches the table once per batch, because a GiST search
 //! costs more than purging a record. The range expressions must match those of the indexes, or these are not used.
@@ -33,8 +34,8 @@ impl LateColumns {
         }
     }
 
-    /// Returns an SQL expression for the earliest record timestamp that must be retained: `expired_before`, or the
-    /// start of a late transaction that was still open at that time, if that is earlier. `schema` is already quoted.
+    /// Returns an SQL expression for the earliest record timestamp that must be retained. That is `expired_before`, or
+    /// the earlier start of a late transaction that was still open then, if starts are stored. `schema` is quoted.
     pub fn cutoff(self, schema: &str, expired_before: &str) -> String {
         if !self.has_periods {
             return expired_before.to_owned();
@@ -102,8 +103,9 @@ impl LateColumns {
         format!("int8range({FIRST_ID}, {last}, '[]')")
     }
 
-    /// Returns the SQL condition that row `l` of `idempotency_late_transaction` has a range of transaction IDs that is
-    /// not marked as ignored, and that satisfies `test`, which is an operator with its right operand.
+    /// Returns the SQL condition that row `l` of `idempotency_late_transaction` has a range of transaction IDs that
+    /// satisfies `test`, an operator with its right operand. `ignores_range`, which exists only with `has_periods`,
+    /// marks a row that must be matched by time instead. The condition is false if the table stores no ranges.
     fn range_matches(self, test: &str) -> String {
         let is_usable = match (self.has_ranges, self.has_periods) {
             (_, true) => "l.last_transaction_id IS NOT NULL AND l.ignores_range IS NOT TRUE",

@@ -21,8 +21,8 @@ pub struct Batch {
 }
 
 impl Progress {
-    /// Returns the start and the exclusive end of the block range that remains before the round ends or wraps around to
-    /// block 0.
+    /// Returns the start and the exclusive end of the next blocks to scan, which stop at the end of the round or of the
+    /// table. If `next_block` has reached the end of the table, first resets it to block 0.
     pub fn remaining(&mut self) -> [i64; 2] {
         if self.next_block >= self.blocks_total {
             self.next_block = 0;
