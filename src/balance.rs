@@ -9,9 +9,7 @@ use crate::error::{Error, Result};
 /// Whether an amount is subtracted from a balance or added to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Subtracts the amount, provided that the balance is sufficient.
     Debit,
-    /// Adds the amount.
     Credit,
 }
 

@@ -102,7 +102,7 @@ impl Contract {
         })
     }
 
-    /// Returns the default settings as a JSON object keyed by column name.
+    /// Returns the defaults as a JSON object by column name. `default_values` is added, because it is not a field.
     pub fn defaults() -> OwnedJson {
         let row = json::serialize(&Contract::default());
         let empty_object = json::serialize(&serde_json::Map::new());

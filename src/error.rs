@@ -81,7 +81,6 @@ fn build_report(
 }
 
 impl Error {
-    /// Sets the error's schema and table fields.
     pub fn in_table(self, schema: &str, table: &'static str) -> Self {
         Error::Reported(Box::new(ErrorReport {
             schema: Some(schema.to_owned()),

@@ -78,7 +78,6 @@ pub fn permit(
     }
 }
 
-/// Whether any of the grants gives `access` to every scope.
 pub fn permits_all(grants: &[Grant], access: Access) -> bool {
     grants
         .iter()

@@ -279,7 +279,6 @@ pub fn account_of_scope(scope: Text<'_>) -> Result<i64> {
         .ok_or(Error::ScopeOfDebit)
 }
 
-/// Returns the scope of an account, which is its ID in decimal.
 pub fn scope_of_account(account_id: i64) -> Vec<u8> {
     account_id.to_string().into_bytes()
 }
@@ -312,7 +311,6 @@ pub fn check_scope<'a>(what: &str, text: Option<Text<'a>>) -> Result<Text<'a>> {
     Ok(text)
 }
 
-/// Rejects a request key that is NULL, empty or longer than `max_bytes`.
 pub fn check_request_key(text: Option<Text<'_>>, max_bytes: usize) -> Result<Text<'_>> {
     let text = require("request_key", text)?;
     if text.bytes().is_empty() {

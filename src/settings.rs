@@ -107,7 +107,6 @@ pub fn wait_timeout() -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-/// Whether `idempotency.unknown_operations` rejects operations that have no contract.
 pub fn rejects_unknown_operations() -> bool {
     UNKNOWN_OPERATIONS.get() == UnknownOperations::Reject
 }

@@ -91,7 +91,6 @@ impl<const N: usize> StaticVarlena<N> {
         StaticVarlena(varlena)
     }
 
-    /// Returns the varlena as a `text` value.
     pub const fn text(&'static self) -> Text<'static> {
         Text(&self.0)
     }

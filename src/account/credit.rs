@@ -15,7 +15,7 @@ sql_functions! {
     idempotency_consume_once_0_1(Text, Uuid, Bigint, Bigint, Jsonb) = consume_once;
 }
 
-/// Credits the account once per subscriber and message ID. Returns the new balance, or NULL for a redelivery.
+/// Credits the account once. Returns the new balance, or NULL for a redelivery. `once` performs these steps:
 ///
 /// 1. Reserve the message ID by inserting its record, unless it has one.
 /// 2. If another transaction was first, wait for it, and read its record with a new snapshot. A call that finds a
@@ -54,8 +54,9 @@ fn consume_once<'a>(
             message,
         },
         account_id: Some(account_id),
+        // The contract's size limits and storage settings do not apply to a credit.
         contract: None,
-        deadline: arguments::deadline_for(&contract, None)?,
+        deadline: arguments::deadline_for(&contract, None)?, // no timeout argument
     };
     let result = once(&store, &credit, &CreditEffect { account_id, amount })?;
     Ok(call.value(match result {
@@ -64,7 +65,6 @@ fn consume_once<'a>(
     }))
 }
 
-/// The validated arguments of `consume_once`.
 pub struct CreditArguments<'a> {
     pub subscriber: Text<'a>,
     pub message_id: &'a [u8; 16],
@@ -79,8 +79,8 @@ pub fn check_credit<'a>(
     amount: Option<i64>,
 ) -> Result<CreditArguments<'a>> {
     Ok(CreditArguments {
-        // A blank subscriber is rejected later, and only if the credit has no record. Version 0.1.0 accepted blank
-        // subscribers, and redeliveries of their credits must still be recognized.
+        // `check_first_call` rejects a blank subscriber later, and only if the credit has no record. Version 0.1.0
+        // accepted blank subscribers, and redeliveries of their credits must still be recognized.
         subscriber: identity::check_name("subscriber", subscriber)?,
         message_id: identity::require("message_id", message_id)?,
         account_id: identity::require("account_id", account_id)?,

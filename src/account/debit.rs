@@ -23,7 +23,7 @@ sql_functions! {
     idempotency_debit_request_0_1(Bigint, Text, Bigint) = debit_request;
 }
 
-/// Subtracts `amount` from the account's balance, once per account and key, and returns `{"balance": n}`.
+/// Debits the account once per key, and returns `{"balance": n}`. The function `once` performs these steps:
 ///
 /// 1. Reserve the key by inserting its record, unless it has one. The primary key lets only one transaction succeed.
 /// 2. If another transaction was first, wait for it, and read its record with a new snapshot. A call that finds a
@@ -95,7 +95,7 @@ fn debit_or_replay<'a>(
         account_id: Some(debit.account_id),
         // The contract's size limits and storage settings do not apply to a debit's fixed request and response.
         contract: None,
-        deadline: arguments::deadline_for(contract, None)?,
+        deadline: arguments::deadline_for(contract, None)?, // no timeout argument
     };
     let effect = DebitEffect::new(debit.account_id, debit.amount);
     Ok(match once(store, &keyed_call, &effect)? {
@@ -117,7 +117,6 @@ fn debit_or_replay<'a>(
     })
 }
 
-/// The validated arguments of `debit_once` and `debit_request`.
 pub struct DebitArguments<'a> {
     pub account_id: i64,
     pub request_key: Text<'a>,
@@ -157,7 +156,6 @@ impl<'a> DebitEffect<'a> {
         }
     }
 
-    /// Returns `{"balance": n}`, from the cache if it was last built for the same balance.
     fn response(&self, store: &Store<'a>, balance: i64) -> Json<'a> {
         match self.cached_response.get() {
             Some((cached_balance, response)) if cached_balance == balance => response,
@@ -169,6 +167,7 @@ impl<'a> DebitEffect<'a> {
         }
     }
 
+    /// The result to store. A debit's row has no column for the HTTP status or the completion time.
     fn completed_result(&self, store: &Store<'a>, balance: i64) -> RecordResult<'a> {
         RecordResult {
             state: RecordState::Completed,

@@ -26,8 +26,8 @@ fn update_balance(
         if let Some(balance) = store.update_balance(account_id, amount, direction)? {
             return Ok(balance);
         }
-        // No row was updated, so read the balance to find out why. If a concurrent credit has made the balance
-        // sufficient since the update, the loop tries again.
+        // No row was updated, so read the balance to find out why. If it suffices, a concurrent credit may have just
+        // raised it, so try again. A trigger, rule or policy that suppresses the update makes every try fail.
         match store.balance(account_id)? {
             None => return Err(store.account_not_found(table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {

@@ -9,9 +9,9 @@ use crate::once::MAX_TRIES;
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::{Deadline, Store};
 
-/// Marks the key as abandoned if it is certain that no worker called the provider. Otherwise returns the attempt's
-/// final outcome, or the state `unknown` if the attempt has not finished. Fails with 55P03 if the lease has not expired
-/// or `deadline` passes.
+/// Marks the key as abandoned if it is certain that no worker called the provider: every run ended with
+/// `release_attempt`, and none saved progress with `checkpoint_attempt`. Otherwise changes nothing, and returns the
+/// final outcome, or the state `unknown` if there is none. Fails with 55P03 if the lease is valid or `deadline` passes.
 pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let attempts = AttemptStore::new(checked, deadline)?;
     for _ in 0..MAX_TRIES {
@@ -46,7 +46,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
         };
         let change = Change::new(&found, abandoned)
             .with_result(result)
-            .with_event(AttemptEvent::Abandoned, None);
+            .with_event(AttemptEvent::Abandoned, None); // no note
         if attempts.update(&found, &change)?.is_some() {
             return Ok(performed_outcome(result, Some(found.record.created_at)));
         }

@@ -70,7 +70,7 @@ fn begin<'a>(
             ..report
         });
     }
-    set_current(checked, &report)?;
+    set_current(checked, &report)?; // for `current_request`
     Ok(AttemptReport {
         request: report.request.or(Some(options.request)),
         ..report
@@ -98,6 +98,7 @@ fn begin_or_find<'a>(
                 return Err(Error::InProgress);
             }
             first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
+            // There is no record (`None`), but a deleted record may have left its history, with used tokens.
             if !attempts.confirm_token_unused(options.token, None)? {
                 continue;
             }
@@ -109,7 +110,8 @@ fn begin_or_find<'a>(
                 None => continue,
             }
         };
-        // Compare the requests first, so that a caller with a different request learns nothing about the attempt.
+        // Compare the requests first, so that a caller with a different request learns nothing about the attempt. Only
+        // an unfinished attempt with an equal request continues after this `match`.
         match replay(&found.record, &call.incoming, now) {
             ReplayVerdict::InProgress
             | ReplayVerdict::UnfinishedAttempt
@@ -124,6 +126,7 @@ fn begin_or_find<'a>(
                 return Ok(AttemptReport::for_observer(outcome, &found, now));
             }
         }
+        // `report` is `None` if another transaction has changed the record, and the loop then starts again.
         let report = match attempts.decide_begin(&found, &checked.contract, token, until, now)? {
             BeginDecision::Unknown => {
                 attempts.wait_until_durable(&found)?;
@@ -189,9 +192,9 @@ impl<'a> AttemptStore<'_, 'a> {
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
         };
         let (state, created_at) = (AttemptState::from_record(found), found.record.created_at);
-        // A non-repeatable request can still be taken over if no earlier run called the provider, and a replaced
-        // provider key restarts the `repeatable_for` period. Only the history shows either fact, so read it only if one
-        // of them could change the decision.
+        // Even if the request is not repeatable, or is older than `repeatable_for`, the history can allow a takeover:
+        // it may show that no run of a released attempt called the provider, or that a new provider key restarted that
+        // period. Read the history only in those cases.
         let needs_history =
             !is_repeatable(created_at) && (state.is_released() || contract.repeatable);
         let history = self.history_if(needs_history)?;
@@ -199,10 +202,9 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(state.begin(token, until, is_repeatable(key_issued_at), &history, now))
     }
 
-    /// Checks that a fencing token chosen by the caller is not in the key's history, because a replaced worker may
-    /// still be using it. Returns `true` if the token is unused or `None`. A used token fails with `StaleToken`,
-    /// unless the record has changed since `found` was read: a concurrent retry may have just stored the token, so this
-    /// returns `false` and the caller must read the record again.
+    /// Rejects a caller's fencing token that is in the key's history, because a replaced worker may still be using it.
+    /// Returns `true` if the token is unused or `None`. Returns `false` instead of failing if the record is no longer
+    /// `found`: a concurrent retry may have just stored the token, so the caller must read the record again.
     fn confirm_token_unused(
         &self,
         token: Option<FencingToken>,
@@ -221,7 +223,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(false)
     }
 
-    /// Inserts the record of a key's first attempt. Returns `None` if another transaction has inserted a record first.
+    /// Inserts the record of a key's first run, and records the event `Begun`, without a note. Returns `None` if
+    /// another transaction has inserted a record first.
     fn insert(
         &self,
         call: &KeyedCall<'a>,
@@ -229,7 +232,7 @@ impl<'a> AttemptStore<'_, 'a> {
     ) -> Result<Option<AttemptReport<'a>>> {
         // Derive the provider key before inserting the record. The derivation can wait for another transaction that is
         // creating the HMAC secret, and waiting with an uncommitted record could deadlock.
-        let provider_key = self.derive_provider_key(None)?;
+        let provider_key = self.derive_provider_key(None)?; // no earlier key to replace
         let details = AttemptDetails {
             number: state.number,
             lease_until: state.lease_until,
@@ -270,8 +273,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(Some(self.register_acquired(&begun)))
     }
 
-    /// Transfers an attempt that was released, or whose lease has expired, to a new worker. Returns `None` if another
-    /// transaction has changed the record.
+    /// Transfers an attempt that was released, or whose lease has expired, to a new worker, and records the event
+    /// without a note. Returns `None` if another transaction has changed the record.
     pub(super) fn take_over(
         &self,
         found: &AttemptRecord<'a>,
@@ -284,8 +287,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(changed.map(|changed| self.register_acquired(&changed)))
     }
 
-    /// Marks the attempt's outcome as unknown because it cannot be taken over safely. Returns `None` if another
-    /// transaction has changed the record.
+    /// Marks the attempt's outcome as unknown because it cannot be taken over safely, and records the event without a
+    /// note. Returns `None` if another transaction has changed the record.
     pub(super) fn expire(
         &self,
         found: &AttemptRecord<'a>,
@@ -296,7 +299,7 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(changed.as_ref().map(unknown_report))
     }
 
-    /// Records that this transaction has acquired the attempt, and returns the worker's report.
+    /// Returns the worker's report, and remembers the token, so that `require_durable` rejects it in this transaction.
     fn register_acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptReport<'a> {
         if let Some(token) = attempt.details.token {
             this_transaction::add_begun(self.identity.to_owned(), token);
@@ -306,7 +309,7 @@ impl<'a> AttemptStore<'_, 'a> {
 }
 
 fn unknown_report<'a>(found: &AttemptRecord<'a>) -> AttemptReport<'a> {
-    // The current time affects only the report of an attempt in progress, so any value will do.
+    // The last argument is the current time. Only the report of an attempt in progress uses it, so 0 will do.
     AttemptReport::for_observer(Outcome::from_record(&found.record), found, 0)
 }
 

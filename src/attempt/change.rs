@@ -36,7 +36,7 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// Builds a change that moves the attempt to `next`, keeping its checkpoint and provider key.
+    /// Builds a change that moves the attempt to `next`, keeping its recovery point, recovery data and provider key.
     pub fn new(found: &AttemptRecord<'a>, next: AttemptState) -> Self {
         Change {
             result: RecordResult {
@@ -97,9 +97,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         })
     }
 
-    /// Reads the record, passes it to the closure `decide`, and carries out the returned [`Decision`]. Starts over if
-    /// another transaction changes the record first. Returns `None` if there is no record. `token` is the caller's
-    /// fencing token, if it passed one; a call with an old token does not wait for concurrent writers.
+    /// Reads the record, passes it to `decide`, and carries out the [`Decision`]. Starts over if another transaction
+    /// changes the record first. Returns `None` if there is no record. `token` is the worker's fencing token, or `None`
+    /// for an operator. An old token or a finished record allows no change, so the call then waits for no writer.
     pub fn apply_decision(
         &self,
         token: Option<FencingToken>,
@@ -139,8 +139,9 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Err(Error::Serialization)
     }
 
-    /// Reads the record after waiting for any transaction that is changing it. The returned flag is `true` if the
-    /// deadline passed first; the record then does not include that transaction's changes.
+    /// Reads the record. Unless the attempt has finished, first waits for any transaction that is changing it. The
+    /// returned flag is `true` if the deadline passed first; the record then lacks that transaction's changes. Fails
+    /// with 40001 if the transaction's snapshot shows an outdated version of the record.
     pub fn find_current(
         &self,
         checked: &CheckedRequest<'a>,
@@ -167,7 +168,6 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok((found, false))
     }
 
-    /// Waits for a transaction that is inserting or changing the record.
     fn wait(&self) -> Result<Wait> {
         self.store.wait_for_change(self.identity, self.deadline)
     }
@@ -214,15 +214,15 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             return Ok(None);
         }
         if let Some(event) = change.event {
+            // A release clears the token, but its history entry must identify the run that ended.
             let token = details.token.or(found.details.token);
             self.record_event(found, event, details.number, token, change.note)?;
         }
         Ok(Some(found.with(result, details)))
     }
 
-    /// Returns the record's provider key, `stored`, or derives one if the record has none.
     pub fn provider_key_or_derive(&self, stored: Option<Text<'a>>) -> Result<Text<'a>> {
-        stored.map_or_else(|| self.derive_provider_key(None), Ok)
+        stored.map_or_else(|| self.derive_provider_key(None), Ok) // no earlier key to replace
     }
 
     /// Derives the idempotency key to send to the provider. If `replaced` is given, the new key differs from it.
@@ -255,7 +255,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
                 return Err(Error::SameTransaction);
             }
             this_transaction::prevent_commit(transaction::subtransaction_id());
-            transaction::run_check_first();
+            transaction::run_check_first(); // Fail before postgres_fdw commits remotely.
         }
         Ok(())
     }

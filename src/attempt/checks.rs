@@ -36,7 +36,6 @@ pub(super) fn check_lease(lease: i128) -> Result<i64> {
     }
 }
 
-/// Rejects a note that is blank or longer than [`MAX_NOTE_BYTES`]. NULL is allowed.
 pub(super) fn check_note(note: Option<Text<'_>>) -> Result<Option<Text<'_>>> {
     let Some(note) = note else { return Ok(None) };
     if note.bytes().iter().all(u8::is_ascii_whitespace) {

@@ -105,6 +105,7 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
     {
         return Ok(None);
     }
+    // No `operate` grant covers all scopes at this point, so each contributes at most one scope.
     let mut scopes = allocator::with_capacity(caller.grants.len());
     for grant in &caller.grants {
         let scope = match &grant.scopes {
@@ -122,9 +123,9 @@ fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<V
     Ok(Some(scopes))
 }
 
-/// Takes over each attempt without a valid lease if its request can safely be sent again, and otherwise marks it as
-/// unknown. Returns a report and the contract for every attempt that it changed. `lease` is in microseconds; `None`
-/// uses each contract's lease.
+/// Tries to begin each attempt that `query` finds, with a new random token. The attempt is taken over if its request
+/// can safely be sent again, and otherwise marked as unknown. Returns the identity, report and contract of only those
+/// attempts that were changed. `lease` is in microseconds; `None` uses each contract's lease.
 fn take_over_stale<'a>(
     store: &Store<'a>,
     query: &StaleAttemptQuery<'_, 'a>,
@@ -136,14 +137,14 @@ fn take_over_stale<'a>(
     let mut reports = allocator::with_capacity(stale.len());
     for (identity, found) in stale {
         let Identity::Request { operation, .. } = identity else {
-            continue;
+            continue; // Not reached: built-in operations have no attempts.
         };
         let contract = contracts::lookup(store.installation(), memory, operation)?;
         let attempts = AttemptStore {
             store,
             identity,
             memory,
-            deadline: arguments::deadline_for(&contract, None)?,
+            deadline: arguments::deadline_for(&contract, None)?, // no timeout argument
             is_reconciled: contract.reconcile,
         };
         let until = now.saturating_add(lease.unwrap_or(contract.lease));

@@ -8,9 +8,9 @@ use crate::store::Author;
 use crate::value::Text;
 
 impl<'a> AttemptStore<'_, 'a> {
-    /// Appends an event to the history. `before` is the attempt's record before the event. Forces a synchronous commit,
-    /// because the client acts on the event outside the database, for example by calling the provider, so a crash must
-    /// not undo it.
+    /// Appends an event of the run with this `number` and `token` to the history. `before` is the record before the
+    /// event. Forces a synchronous commit, because the client acts on the event outside the database, for example by
+    /// calling the provider, so a crash must not undo it.
     pub(super) fn record_event(
         &self,
         before: &AttemptRecord<'a>,
@@ -25,14 +25,16 @@ impl<'a> AttemptStore<'_, 'a> {
         if !matches!(event, Begun | Completed | Refused) {
             self.add_begun_if_missing(before)?;
         } else if is_first_run && !self.is_reconciled {
-            // Without reconciliation, a first run that simply begins and finishes writes no history.
+            // If the contract's `reconcile` is false, a first run that only begins and finishes writes no history. If
+            // that run has any other event, the branch above first adds the omitted `Begun` entry.
             return Ok(());
         }
         self.add_history(event, number, token, note)
     }
 
-    /// Adds the `Begun` entry if the first run omitted it, because old tokens are checked against that entry. This
-    /// reads the history instead of the contract's `reconcile` setting, which may have changed since the run began.
+    /// Adds the first run's `Begun` entry if [`Self::record_event`] omitted it, so that its token is known to be used.
+    /// The role that began the run was not stored, so the author is unknown. This reads the history instead of the
+    /// contract's `reconcile` setting, which may have changed since the run began.
     fn add_begun_if_missing(&self, attempt: &AttemptRecord<'a>) -> Result<()> {
         let (number, token) = (attempt.details.number, attempt.details.token);
         if number != 1 || token.is_none() || self.store.has_history(self.identity)? {
@@ -50,7 +52,6 @@ impl<'a> AttemptStore<'_, 'a> {
             .add_history(self.identity, &entry, Author::Unknown)
     }
 
-    /// Appends a history entry with the current time, and the caller as its author.
     pub(super) fn add_history(
         &self,
         event: AttemptEvent,

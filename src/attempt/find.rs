@@ -49,13 +49,14 @@ fn open_with_any_access<'a>(
     Ok((checked, Access::Read))
 }
 
-/// Reads an attempt, and removes what the caller's access level must not see.
+/// Reads an attempt, and removes what `access` must not see. Returns `None` if the key has no record. Seeing the
+/// request needs `support` access, which a caller with `use` may or may not have, so `may_see_request` is separate.
 fn find_and_redact<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
     may_see_request: bool,
 ) -> Result<Option<AttemptReport<'a>>> {
-    let attempts = AttemptStore::new(checked, Deadline::NEVER)?;
+    let attempts = AttemptStore::new(checked, Deadline::NEVER)?; // unused: nothing here waits
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
         checked.check_key_length()?;
         return Ok(None);

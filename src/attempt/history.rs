@@ -1,4 +1,5 @@
-//! Derives facts about an attempt's earlier runs from its history entries. Does not call the server.
+//! Derives facts about an attempt's earlier runs from its history entries. Does not call the server. Runs are numbered
+//! from 1. The verdict `retry` is an operator's permission, given with `reconcile_attempt`, to start another run.
 
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry};
 
@@ -22,8 +23,7 @@ impl<'a> History<'a> {
             .filter(move |entry| events.contains(&entry.event))
     }
 
-    /// Returns the number of the latest attempt for which `reconcile_attempt` recorded the verdict `retry`. Attempts
-    /// after `number` are ignored.
+    /// Returns the number of the latest run, up to run `number`, that has the verdict `retry`, or `None` if none has.
     pub fn last_retry_verdict(&self, number: i32) -> Option<i32> {
         let numbers = self
             .entries_for(AttemptEvent::ReconciledRetry)
@@ -31,8 +31,8 @@ impl<'a> History<'a> {
         numbers.filter(|&reconciled| reconciled <= number).max()
     }
 
-    /// Whether the entry with this `id` belongs to attempt `number`. If that attempt has the verdict `retry`, only the
-    /// verdict's entry counts, because an operator who passes the ID of another entry may not have seen the verdict.
+    /// Whether an operator who passes the entry `id` has seen the latest state of run `number`. Any entry of that run
+    /// proves this, unless the run has the verdict `retry`. Then only the verdict's own entry does.
     pub fn is_current_entry(&self, id: [u8; 16], number: i32) -> bool {
         let has_verdict = self.last_retry_verdict(number) == Some(number);
         self.0.iter().any(|entry| {
@@ -41,9 +41,9 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Whether every worker of the attempts numbered `after + 1` to `number` called `release_attempt`, which declares
-    /// that the provider was not called. Returns false if their history entries were deleted. Entries are selected by
-    /// attempt number instead of time, because the clock may have been set back.
+    /// Whether every run from `after + 1` to `number` ended with `release_attempt`, which declares that the provider
+    /// was not called. Returns false if their history entries were deleted. Entries are selected by run number instead
+    /// of time, because the clock may have been set back.
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
@@ -54,14 +54,14 @@ impl<'a> History<'a> {
         releases.count() >= workers
     }
 
-    /// Whether the provider may have been called since the last `reconcile_attempt`, or at any time if there was none.
-    /// `number` is the current attempt number. The view `idempotency_unfinished_attempt` applies the same rule in SQL.
+    /// Whether any run may have called the provider. `number` is the current run. Only the runs after the last verdict
+    /// `retry` count. Without such a verdict, the runs after 0 count, which is all of them. The view
+    /// `idempotency_unfinished_attempt` applies the same rule in SQL.
     pub fn may_have_acted(&self, number: i32) -> bool {
         !self.all_released(self.last_retry_verdict(number).unwrap_or(0), number)
     }
 
-    /// Whether a run before attempt `number` may have called the provider. `token` is the token of attempt `number`,
-    /// whose own entries are ignored.
+    /// Like [`Self::may_have_acted`], but ignores the current run, which has this `number` and `token`.
     pub fn earlier_run_may_have_acted(mut self, number: i32, token: FencingToken) -> bool {
         self.0.retain(|entry| entry.token != Some(token));
         self.may_have_acted(number.saturating_sub(1))

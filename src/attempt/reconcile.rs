@@ -60,7 +60,7 @@ fn reconcile_attempt<'a>(
             .map(|status| arguments::check_http_status(Some(status)))
             .transpose()?,
         expected: expected_token.copied(),
-        deadline: arguments::deadline_for(&checked.contract, None)?,
+        deadline: arguments::deadline_for(&checked.contract, None)?, // no timeout argument
     };
     to_datum(call, &checked, &reconcile(&checked, &reconciliation)?)
 }
@@ -102,14 +102,16 @@ fn reconcile<'a>(
         completed_at: Some(now()),
     };
     let replaces_key = reconciliation.verdict == ReconcileVerdict::RetryWithNewKey;
+    // An operator holds no fencing token, so the first argument is `None`.
     let report = attempts.apply_decision(None, |found| {
         let token = found.details.token;
+        // The history is needed if the attempt was released, or to look up `expected` as the ID of an entry.
         let expects_other_id = reconciliation.expected.is_some_and(|id| Some(id) != token);
         let needs_history = token.is_none() || expects_other_id;
         let transition = AttemptState::from_record(found).reconcile(
             reconciliation.verdict,
             reconciliation.expected,
-            found.details.recovery_point.is_some(),
+            found.details.recovery_point.is_some(), // whether `checkpoint_attempt` was called
             &attempts.history_if(needs_history)?,
             now(),
         )?;
@@ -140,6 +142,7 @@ fn reconcile<'a>(
     })?;
     let report = report.ok_or(Error::NoAttempt)?;
     if replaces_key {
+        // A second entry, without a token or note, records the time from which `repeatable_for` now counts.
         let number = report.details.number;
         attempts.add_history(AttemptEvent::ProviderKeyReplaced, number, None, None)?;
     }

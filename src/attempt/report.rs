@@ -24,7 +24,6 @@ pub(super) fn to_datum<'a>(
     Ok(call.row(&columns(call, identity, report, &checked.contract)))
 }
 
-/// Returns the column values of an `idempotency_attempt` row.
 pub(super) fn columns<'a>(
     call: &FunctionCall<'a>,
     identity: Identity<'a>,
@@ -101,7 +100,7 @@ impl<'a> AttemptReport<'a> {
             retry_after: (outcome.state == ReportedState::InProgress).then(|| {
                 match Lease::at(details.lease_until, now) {
                     Lease::Valid(remaining) => remaining,
-                    _ => 0,
+                    _ => 0, // No valid lease, but another transaction is changing the record.
                 }
             }),
             request: None,

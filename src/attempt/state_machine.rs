@@ -4,7 +4,8 @@
 //! the attempt over, so a worker whose lease has expired may still finish it before a takeover. The caller stores a
 //! transition by compare-and-set against the state from which it was computed.
 //!
-//! Times are microseconds since 2000-01-01 UTC.
+//! A checkpoint is the progress that a worker saved with `checkpoint_attempt`. The provider is the external service
+//! that a worker calls. Times are microseconds since 2000-01-01 UTC.
 
 use crate::attempt::history::History;
 use crate::error::{Error, Result};
@@ -137,8 +138,8 @@ impl AttemptState {
         }
     }
 
-    /// Decides whether the caller with `token` acquires this unfinished attempt, with a lease that ends at `until`.
-    /// `history` is used only if the attempt was released.
+    /// Decides whether the caller with `token` acquires this pending or unknown attempt, with a lease until `until`.
+    /// `is_repeatable` is whether the provider may safely be called twice. `history` is used only after a release.
     pub fn begin(
         self,
         token: FencingToken,
@@ -178,8 +179,8 @@ impl AttemptState {
         may_renew.then(|| self.with_lease_until(until))
     }
 
-    /// Returns the state after a checkpoint, which extends the lease of a pending attempt. Fails if the token is old or
-    /// the attempt has finished.
+    /// Returns the state after `checkpoint_attempt`, which extends the lease of a pending attempt. Fails if the token
+    /// is old or the attempt has finished.
     pub fn checkpoint(self, token: FencingToken, until: i64) -> Result<Self> {
         self.require_token(token)?;
         match self.state {
@@ -244,13 +245,14 @@ impl AttemptState {
         if expected.is_some_and(|id| !is_current(id)) {
             return Err(Error::StaleToken);
         }
+        // Check that the state allows a verdict. An unknown outcome, or an expired or missing lease, always does.
         match (self.state, Lease::at(self.lease_until, now)) {
             (RecordState::Unknown, _) | (RecordState::Pending, Lease::Expired | Lease::Missing) => {
             }
             (RecordState::Pending, Lease::Valid(_)) => return Err(Error::LeaseRunning),
             (RecordState::Pending, Lease::Released) => {
-                // The verdict `retry` can be replaced only by a final verdict with `expected`, which proves that the
-                // second operator has seen the first one's verdict.
+                // If an operator has released the attempt with the verdict `retry`, only a final verdict can replace
+                // that, and only with `expected`, which proves that the second operator has seen the first verdict.
                 let is_final = !matches!(
                     verdict,
                     ReconcileVerdict::Retry | ReconcileVerdict::RetryWithNewKey
@@ -260,7 +262,7 @@ impl AttemptState {
                     return Err(Error::HasVerdict);
                 }
                 if verdict == ReconcileVerdict::Retry && !may_have_acted {
-                    return Err(Error::WasReleased);
+                    return Err(Error::WasReleased); // It can run again without a verdict.
                 }
             }
             _ => return Ok(Transition::AlreadyFinished),
@@ -289,8 +291,9 @@ impl AttemptState {
         })
     }
 
-    /// Returns the abandoned state, or `None` if the provider may have been called. That is the case if the attempt has
-    /// a checkpoint, or if any of its workers did not call `release_attempt`.
+    /// Returns the state after `abandon_request`, or `None` unless it is certain that the provider was never called.
+    /// That requires that no worker saved progress with `checkpoint_attempt`, and that all runs ended with
+    /// `release_attempt`. Runs are numbered from 1, so the runs after 0 are all of them.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.finished_as(RecordState::Abandoned))

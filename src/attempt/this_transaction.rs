@@ -70,7 +70,6 @@ impl TransactionAttempts {
     }
 }
 
-/// Records that this transaction has begun or taken over an attempt.
 pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
     ATTEMPTS.with_borrow_mut(|attempts| {
         allocator::reserve(|| attempts.begun.try_reserve(1));
@@ -78,7 +77,6 @@ pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
     });
 }
 
-/// Whether this transaction has begun or taken over the attempt with this token.
 pub(super) fn has_begun(identity: OwnedIdentity, token: FencingToken) -> bool {
     ATTEMPTS.with_borrow(|attempts| attempts.begun.contains(&(identity, token)))
 }

@@ -138,7 +138,7 @@ fn retry_attempt<'a>(
 }
 
 /// Ends a run that may have called the provider, and returns the attempt's state. If `http_status` is given and is not
-/// transient, changes nothing and returns NULL, because the worker must store that response instead.
+/// in the contract's `transient_statuses`, changes nothing and returns NULL: the worker must store that response.
 fn fail_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -161,7 +161,7 @@ fn fail_attempt<'a>(
     Ok(call.value(Value::Text(report.outcome.state.name())))
 }
 
-/// Returns whether a run other than the token's may have called the provider. That is assumed if the token is old.
+/// Returns whether a run before the token's may have called the provider, or true if the token is not the current one.
 fn attempt_may_have_acted<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -206,7 +206,7 @@ struct Worker<'c, 'a> {
 impl<'c, 'a> Worker<'c, 'a> {
     fn new(checked: &'c CheckedRequest<'a>, token: Option<&FencingToken>) -> Result<Self> {
         let token = *identity::require("token", token)?;
-        let deadline = arguments::deadline_for(&checked.contract, None)?;
+        let deadline = arguments::deadline_for(&checked.contract, None)?; // no timeout argument
         Ok(Worker {
             checked,
             token,
@@ -218,7 +218,7 @@ impl<'c, 'a> Worker<'c, 'a> {
         self.checked.store.now()
     }
 
-    /// Extends the lease to `lease` microseconds from now.
+    /// Extends the lease to `lease` microseconds from now. If the token is old or the run has ended, reports the state.
     fn renew(&self, lease: i64) -> Result<AttemptReport<'a>> {
         self.apply_or_report(|found| {
             let until = self.now().saturating_add(lease);
@@ -272,7 +272,7 @@ impl<'c, 'a> Worker<'c, 'a> {
             arguments::require_final_status(contract, http_status, Error::transient_attempt)?;
             let change = Change::new(found, next)
                 .with_result(result::to_stored(self.checked, result))
-                .with_event(event, None);
+                .with_event(event, None); // no note
             let outcome = performed_outcome(result, Some(found.record.created_at));
             Ok(Decision::Change(change, outcome))
         })?;
@@ -282,7 +282,7 @@ impl<'c, 'a> Worker<'c, 'a> {
         Ok(report)
     }
 
-    /// Marks the attempt's outcome as unknown. A retry with an equal note changes nothing and returns the same outcome.
+    /// Marks the attempt's outcome as unknown. A retry changes nothing, and fails with 55000 if its note differs.
     fn mark_unknown(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.apply_decision(|found| match self.decide_unknown(found, note)? {
             (decision, stored_note) if stored_note == note => Ok(decision),
@@ -342,8 +342,8 @@ impl<'c, 'a> Worker<'c, 'a> {
         Ok(Decision::Change(change, released_outcome(found)))
     }
 
-    /// Ends a run that may have called the provider: releases the attempt if it may be repeated, and otherwise marks
-    /// its outcome as unknown.
+    /// Ends a run that may have called the provider: releases a pending attempt if it may be repeated, and otherwise
+    /// marks its outcome as unknown. If the token is old or the attempt has finished, only reports the state.
     fn fail(&self, note: Option<Text<'a>>) -> Result<AttemptReport<'a>> {
         self.apply_or_report(|found| {
             if found.details.token != Some(self.token) || !found.record.is_unfinished() {
@@ -383,7 +383,8 @@ impl<'c, 'a> Worker<'c, 'a> {
         Ok(report)
     }
 
-    /// Applies the decision of `decide` to the record, and makes this the transaction's current attempt.
+    /// Applies the decision of `decide` to the record, and makes this the attempt that `current_request` returns. If
+    /// there is no record, fails as for an old token.
     fn apply_decision(
         &self,
         decide: impl Fn(&AttemptRecord<'a>) -> Result<Decision<'a>>,

@@ -1,4 +1,4 @@
-//! Decides whether Citus may delegate a call to the worker that stores its key.
+//! Decides whether Citus may delegate a call, that is, run it in a separate session on the node that stores its key.
 
 use crate::error::Result;
 use crate::once::permission;
@@ -10,9 +10,9 @@ use crate::store::Store;
 use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
-/// Returns the expression that replaces a call, or a null pointer to leave it unchanged. The replacement keeps Citus
-/// from delegating a call that is part of a larger statement, has a NULL scope, depends on this session's settings or
-/// transaction mode, or is made by a role that Citus cannot connect as.
+/// Returns the expression that replaces a call, or a null pointer (`call.void()`) to leave it unchanged. A delegated
+/// call commits on its own, without this session's settings and transaction mode, so a call that depends on those must
+/// run here. So must a call with a NULL scope, which crashes Citus 14.0.1, or by a role that Citus cannot connect as.
 pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()
@@ -38,6 +38,7 @@ fn with_wait_timeout(
     planned: &PlannedCall<'_>,
     timeout: Duration,
 ) -> Result<Option<Datum>> {
+    // The timeout is sent by wrapping the argument `amount`, which has this index, in a function call that carries it.
     let amount_index = match planned.function_name().as_str() {
         "debit_once" | "debit_request" => 2,
         "consume_once" => 3,

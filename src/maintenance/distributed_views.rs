@@ -39,7 +39,7 @@ fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>)
     let mut scopes = vec![memory.text(b"")];
     for grant in &caller.grants {
         let scope = match &grant.scopes {
-            Scopes::All => continue,
+            Scopes::All => continue, // It lacks `access`, or the function would have returned.
             Scopes::One(scope) => scope.to_vec(),
             Scopes::Setting(name) => setting::value(name).unwrap_or_default(),
         };

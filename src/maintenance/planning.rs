@@ -34,8 +34,8 @@ fn idempotency_plan_call<'a>(
     }
 }
 
-/// Warns, once per session, if a READ COMMITTED recheck could evaluate `accept_message` or `accept_position` twice. The
-/// warning comes at planning time, because tests rarely have the concurrent update that would lose a message.
+/// Warns, once per session, if READ COMMITTED could evaluate `accept_message` or `accept_position` twice for a row
+/// (EvalPlanQual). It warns at planning time, because tests rarely have the concurrent update that loses a message.
 fn warn_about_recheck(planned: &PlannedCall<'_>) {
     if HAS_WARNED.get() || !planned.may_be_rechecked() {
         return;

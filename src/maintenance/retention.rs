@@ -1,4 +1,5 @@
 //! Purges records whose retention has expired, and erases stored requests on demand (`forget_scope`, `forget_request`).
+//! A round is one pass over all record tables. A purge covers all scopes, so it passes `None` to `open_to_operate`.
 
 use crate::error::{Error, Result};
 use crate::grant::Access;
@@ -26,8 +27,9 @@ const PROGRESS_INTERVAL: i64 = 10_000_000;
 
 /// Purges expired records, with one transaction per batch.
 ///
-/// After the first commit, no statement may resolve an object name while running as the caller. The table owner could
-/// have redefined the object between transactions, and the owner's code would then run with the caller's privileges.
+/// Run SQL here only through the store, which purges as the table owner. The owner could redefine an object between
+/// transactions, so a statement that resolved its name as the caller would run the owner's code with the caller's
+/// privileges.
 fn purge_idempotency(
     call: &FunctionCall<'_>,
     batch_size: Option<i32>,
@@ -38,14 +40,15 @@ fn purge_idempotency(
     if max_rows.is_some_and(|rows| rows < 1) || time_limit.is_some_and(|limit| limit <= 0) {
         return Err(Error::PurgeLimit);
     }
-    open_to_operate(call, None)?;
+    open_to_operate(call, None)?; // Only checks the caller's grants.
     if !call.may_commit() {
         return Err(Error::InTransaction);
     }
     let started_at = transaction::clock();
     let is_out_of_time =
         || time_limit.is_some_and(|limit| i128::from(transaction::clock() - started_at) >= limit);
-    // `begin_purge` merges the list of late commits. Run it in a separate transaction, which no failing batch undoes.
+    // `begin_purge` also merges the rows of `idempotency_late_transaction`. Give it a separate transaction, so that a
+    // failing batch does not undo that work.
     transaction::commit_and_begin();
     let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
     let (mut purged, mut last_notice_at) = (0, started_at);
@@ -56,7 +59,7 @@ fn purge_idempotency(
         let Some(batch_purged) = call
             .in_temporary_context(|call| open_to_operate(call, None)?.purge(batch_rows, round))?
         else {
-            break "";
+            break ""; // No table is left to purge in this round.
         };
         purged += batch_purged;
         if max_rows.is_some_and(|limit| purged >= limit) || is_out_of_time() {
@@ -114,6 +117,7 @@ fn idempotency_purge_step(
     Ok(call.row(&row))
 }
 
+/// Makes the next round read every block, by invalidating the summaries that let it skip blocks with nothing to purge.
 fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
     open_to_operate(call, None)?.reset_purge_summaries()?;
     Ok(call.void())
@@ -123,7 +127,7 @@ fn reset_purge_summaries(call: &FunctionCall<'_>) -> Result<Datum> {
 fn forget_scope<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Datum> {
     let target = open_erasure(call, scope)?;
     transaction::prevent_if_read_only(c"UPDATE");
-    let erased = target.store.erase(target.scope, target.account_id, None)?;
+    let erased = target.store.erase(target.scope, target.account_id, None)?; // `None`: every key
     Ok(call.value(Value::Bigint(erased)))
 }
 
@@ -151,7 +155,6 @@ fn open_to_operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Resu
     permission::open(call, Access::Operate, scope)
 }
 
-/// Rejects a row count that is NULL or less than 1. `what` is the argument's name.
 fn require_positive(what: &str, rows: Option<i32>) -> Result<i32> {
     let rows = identity::require(what, rows)?;
     if rows < 1 {
@@ -179,7 +182,6 @@ fn open_erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<
 }
 
 impl Erasure<'_> {
-    /// Validates the operation and key of the request to erase, and returns both.
     fn check_request<'a>(
         &self,
         operation: Option<Text<'a>>,

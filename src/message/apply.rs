@@ -1,4 +1,5 @@
-//! Runs the effect of `consume_batch` in subtransactions, so that one failing message does not abort the whole batch.
+//! Runs the effect of `consume_batch` in subtransactions, so that one failing message does not abort the whole batch. A
+//! delivery is one element of the batch. A set-based effect takes arrays of messages, instead of one message per call.
 
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
@@ -52,8 +53,8 @@ impl MessageOutcome<'_> {
     }
 }
 
-/// Runs the function `effect` for the new messages of a batch, and returns one outcome per delivery. The function is
-/// checked only if the batch has a new message to apply.
+/// Runs the function `effect` for the new messages of a batch, and returns one outcome per delivery. `decide_many`
+/// first inserts a record for every new message, so the records of those that were not applied are deleted afterward.
 pub fn apply<'a>(
     store: &Store<'a>,
     batch: &MessageBatch<'a>,
@@ -103,8 +104,9 @@ pub fn apply<'a>(
     Ok(outcomes)
 }
 
-/// Marks the deliveries that failed validation as `Failed`, or as `NotReached` if `on_error` is `stop` and an earlier
-/// delivery has failed. Later deliveries of an invalid message get the outcome of its first delivery.
+/// Replaces `Decided(Failed)`, the placeholder for an invalid delivery, with `Failed` and its error, or with
+/// `NotReached` if `on_error` is `stop` and an earlier delivery has failed. `errors` has an error only for the first
+/// delivery of a message, so later deliveries copy the outcome at their index in `first_indexes`.
 fn report_invalid<'a>(
     store: &Store<'a>,
     errors: Vec<Option<Error>>,
@@ -261,6 +263,7 @@ fn run_range<'a>(
         EffectSignature::Single => {
             let responses = messages.iter().enumerate().map(|(i, delivery)| {
                 offset.set(Some(i));
+                // Track the message while its effect runs, so that `current_request` returns it.
                 let identity = Identity::message(subscriber, delivery.id());
                 unfinished::open(
                     identity.to_owned(),

@@ -19,7 +19,6 @@ pub struct Inbox<'a> {
     pub subscriber: Text<'a>,
 }
 
-/// The validated subscriber and message ID of an `accept_message` call.
 pub struct CheckedMessage<'a> {
     pub inbox: Inbox<'a>,
     pub message_id: Text<'a>,
@@ -165,7 +164,6 @@ pub fn check_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>
     Ok(elements)
 }
 
-/// Returns the elements of the array argument named `what`. Fails with 22023 if the array is multidimensional.
 fn check_elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
     if list.dimensions > 1 {
         return Err(Error::array_dimensions(what, list.dimensions));

@@ -114,6 +114,7 @@ fn classify<'a>(
             ReplayVerdict::Mismatch(_) => Ok(MessageDecision::Mismatch),
             ReplayVerdict::Abandoned => Ok(MessageDecision::Abandoned),
             ReplayVerdict::Gone => Ok(MessageDecision::Gone),
+            // The remaining cases are all errors, such as a failed comparison, so the `map` only converts the type.
             other => other.into_result().map(|_| MessageDecision::Duplicate),
         }
     };

@@ -1,4 +1,5 @@
-//! Classifies the errors that a batch's effect raises, and finds the message that caused an error.
+//! Classifies the errors that a batch's effect raises, and finds the message that caused an error. A set-based effect
+//! takes many messages in one call, so unlike that of a per-message effect, its error does not identify the message.
 
 use core::ops::Range;
 
@@ -68,7 +69,8 @@ impl FailureSearch {
         if end - start == 1 || index == Some(start) {
             self.bisection_end = None;
             self.failures += 1;
-            // A per-message effect stops at the failing message, so a long range costs it nothing.
+            // After many failures, limit the ranges to the distance between the last two. A per-message effect, whose
+            // `index` is known, needs no limit, because it stops at the failing message.
             if index.is_none() && self.failures >= FAILURES_BEFORE_NARROWING {
                 self.max_length = start + 1 - self.resumed_at;
             }
@@ -77,7 +79,7 @@ impl FailureSearch {
             return Some(start);
         }
         match index {
-            Some(index) => self.range = start..index,
+            Some(index) => self.range = start..index, // Rerun the rolled-back messages before it.
             None => {
                 self.bisection_end = Some(end);
                 self.continue_from(start);

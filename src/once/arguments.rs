@@ -67,9 +67,9 @@ pub fn open_request_with<'a>(
     let request_key = match request_key {
         None if !contract.key_required => None,
         key => {
-            // The key's record may have been stored before the contract's `max_key_bytes` was lowered, so accept any
-            // length up to the highest limit that a contract can set. `max_key_bytes` is enforced later, if the key has
-            // no record.
+            // The contract's `max_key_bytes` may have been lowered since the key was stored, so it is enforced later,
+            // and only if the key has no record. A key longer than `MAX_KEY_BYTES` cannot have a record, so it is
+            // rejected now, with the contract's limit in the error message.
             let may_have_record = key.is_some_and(|key| key.bytes().len() <= MAX_KEY_BYTES);
             let max_bytes = if may_have_record {
                 MAX_KEY_BYTES
@@ -98,7 +98,6 @@ impl<'a> CheckedRequest<'a> {
         Ok(())
     }
 
-    /// Returns the request key. Fails with 22023 if it is NULL.
     fn key(&self) -> Result<Text<'a>> {
         identity::require("request_key", self.request_key)
     }
@@ -125,8 +124,8 @@ impl<'a> CheckedRequest<'a> {
         }
     }
 
-    /// Returns the scope, operation and request key as an [`Identity::Request`], to look up this transaction's
-    /// reservations. Unlike [`Self::identity`], it does not parse the scope or key of a built-in operation.
+    /// Returns the identity under which `reserve_request` would hold this key. A built-in operation cannot be reserved,
+    /// so unlike [`Self::identity`], this does not parse its scope or key, and the result matches no reservation.
     pub fn reservation_identity(&self) -> Result<Identity<'a>> {
         Ok(Identity::Request {
             scope: self.scope,
@@ -175,7 +174,6 @@ pub fn check_size(contract: &Contract, what: impl Display, json: Json<'_>) -> Re
     body::check(what, json, contract.max_request_bytes)
 }
 
-/// Rejects a response that is larger than its contract allows.
 pub fn check_response(contract: &Contract, response: Json<'_>) -> Result<()> {
     body::check("response", response, contract.max_response_bytes)
 }
@@ -206,7 +204,6 @@ pub fn deadline_for(contract: &Contract, wait_timeout: Option<i128>) -> Result<D
     }
 }
 
-/// Rejects an HTTP status that is NULL or outside the range 100 to 599.
 pub fn check_http_status(status: Option<i32>) -> Result<i32> {
     let status = identity::require("http_status", status)?;
     if (100..=599).contains(&status) {

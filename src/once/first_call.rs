@@ -7,8 +7,10 @@ use crate::identity::{self, Identity, Operation};
 use crate::record::IncomingRequest;
 use crate::{body, settings};
 
-/// Rejects a first call that violates its contract, or the fixed limits of `consume_once`. `contract` is `None` for
-/// `debit_once` and `consume_once`.
+/// Validates a first call. The checks depend on the SQL function:
+/// - `consume_once`: the subscriber must not be blank, and the message must be within fixed limits.
+/// - `debit_once` and `debit_request` pass no `contract`. They have validated all arguments, so nothing is checked.
+/// - Other callers: the operation must be permitted, and the key and body must be within the contract's limits.
 pub fn check_first_call(
     contract: Option<&Contract>,
     identity: Identity<'_>,
@@ -24,8 +26,9 @@ pub fn check_first_call(
         return Ok(());
     };
     let request_key = match identity {
+        // Only `abandon_request` gets here with a debit, when its operation is `debit:v1`.
         Identity::Debit { request_key, .. } => Some(request_key),
-        Identity::Credit { .. } | Identity::Message { .. } => None,
+        Identity::Credit { .. } | Identity::Message { .. } => None, // IDs have a fixed limit.
         Identity::Request {
             operation,
             request_key,

@@ -11,7 +11,6 @@ pub fn to_datum<'a>(call: &FunctionCall<'a>, outcome: &Outcome<'a>, contract: &C
     call.row(&columns(outcome, contract))
 }
 
-/// Returns the column values of an `idempotency_outcome` row.
 pub fn columns<'a>(outcome: &Outcome<'a>, contract: &Contract) -> [Value<'a>; 11] {
     let output = outcome.output;
     let refusal = output.refusal;

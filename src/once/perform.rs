@@ -41,7 +41,7 @@ impl<'a> KeyedCall<'a> {
             incoming,
             account_id: match identity {
                 Identity::Debit { account_id, .. } => Some(account_id),
-                _ => None,
+                _ => None, // A credit's identity does not include its account.
             },
             contract: Some(Rc::clone(&checked.contract)),
             deadline,
@@ -124,6 +124,7 @@ pub fn once<'a, E: Effect<'a>>(
             created_at,
             result: predicted,
         } => {
+            // Track the effect while it runs, so that a nested call with the same key is rejected.
             let identity = call.identity.to_owned();
             let subtransaction = transaction::subtransaction_id();
             unfinished::open(identity, ReservationKind::Running, subtransaction);
@@ -133,7 +134,8 @@ pub fn once<'a, E: Effect<'a>>(
             let (result, returned) = effect
                 .perform(store)
                 .inspect_err(|error| count::failed(operation, error))?;
-            // Without a result, the effect has rolled itself back, so the record is deleted and has no creation time.
+            // The record already holds `predicted`, so it is updated only if the result differs. Without a result, the
+            // effect has rolled itself back, so the record is deleted and has no creation time.
             let created_at = result.map(|_| created_at);
             match result {
                 Some(result) if result != predicted => store.finish(call.identity, &result)?,
@@ -182,7 +184,7 @@ pub fn reserve<'a>(
     if unfinished::has_any()
         && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Running)
     {
-        return Err(Error::OwnEffect);
+        return Err(Error::OwnEffect); // The key's own effect is making this call.
     }
     call.require_visible_account(store)?;
     for _ in 0..MAX_TRIES {
@@ -192,6 +194,7 @@ pub fn reserve<'a>(
         // A read-only transaction cannot insert the record, so fail now instead of after waiting for another
         // transaction to release the key.
         store.prevent_if_read_only();
+        // Without a deadline, the insert itself waits. If it then conflicts, the next try finds the record.
         if call.deadline.is_finite()
             && store.wait_for_holder(call.identity, call.deadline)? == Wait::TimedOut
         {

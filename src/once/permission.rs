@@ -20,8 +20,8 @@ pub fn open_for_table<'a>(
     open(call, Access::Use, scope)?.for_table(table)
 }
 
-/// Opens the store for SQL access only, without choosing a record table. Fails with 42501 unless the caller has
-/// `access` to the scope.
+/// Opens the store, which uses SQL until `Store::for_table` enables direct table access. Fails with 42501 unless the
+/// caller has `access` to the scope.
 pub fn open<'a>(
     call: &FunctionCall<'a>,
     access: Access,
@@ -33,12 +33,12 @@ pub fn open<'a>(
         grant::permit(&caller.grants, access, scope, setting::value)?;
     }
     if access == Access::Operate {
-        // The SQL functions that purge and erase records do not check that a Citus worker's tables are distributed, so
-        // check it for them here.
+        // On a Citus worker node, reject the call unless the tables are distributed. The SQL functions that purge and
+        // erase records rely on this check, and have none themselves.
         store.installation().require_shared_records()?;
     }
     Ok(match access {
-        Access::Read | Access::Support => store.for_inspection(),
+        Access::Read | Access::Support => store.for_inspection(), // needs no Citus shard locks
         Access::Use | Access::Operate => store,
     })
 }
@@ -80,7 +80,6 @@ pub fn depends_on_setting(call: &FunctionCall<'_>) -> Result<bool> {
     Ok(grants.any(|grant| matches!(grant.scopes, Scopes::Setting(_))))
 }
 
-/// The current contract of an operation.
 pub fn contract_of<'a>(
     call: &FunctionCall<'a>,
     store: &Store<'a>,

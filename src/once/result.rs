@@ -17,9 +17,9 @@ pub fn to_stored<'a>(checked: &CheckedRequest<'a>, result: RecordResult<'a>) -> 
     to_stored_under(&checked.contract, checked, result)
 }
 
-/// Whether the record stores `result`, even if the contract's `keep_response` has changed since the record was written.
-/// A redacted response matches only under the current redaction settings, because the record does not store which JSON
-/// paths were redacted.
+/// Whether the record stores `result`. The contract's `keep_response` may have changed since the record was written, so
+/// several storage modes are tried. A redacted response matches only under the current redaction settings, because the
+/// record does not store which JSON paths were redacted.
 pub fn stores_result<'a>(
     checked: &CheckedRequest<'a>,
     record: &Record<'a>,
@@ -84,8 +84,8 @@ pub fn performed_outcome<'a>(result: RecordResult<'a>, created_at: Option<i64>) 
     }
 }
 
-/// Returns the outcome that a lookup reports for a record. A pending record is reported by the state of its lease at
-/// `now`, unless this transaction has reserved the key or is running its effect.
+/// Returns the outcome that a lookup reports. A pending record is reported as `acquired` if this transaction has
+/// reserved the key or is running its effect, and otherwise by the state of its attempt's lease at `now`.
 pub fn lookup_outcome<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
     if unfinished::has_any() && unfinished::held_as(&identity.to_owned()).is_some() {
         Outcome::from_record(record)
@@ -94,7 +94,6 @@ pub fn lookup_outcome<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64)
     }
 }
 
-/// Builds the result of a request that finishes at `now` in `state`, with this response and HTTP status.
 pub fn finished_result<'a>(
     state: RecordState,
     response: Json<'a>,

@@ -107,7 +107,6 @@ impl Reservations {
         self.open.insert(number, identity);
     }
 
-    /// Removes the open reservation with this sequence number, and returns its identity.
     fn remove(&mut self, number: u64) -> Option<OwnedIdentity> {
         let identity = self.open.remove(&number)?;
         if let Some(numbers) = self.numbers.get_mut(&identity) {
@@ -130,7 +129,7 @@ impl Reservations {
         };
         self.preallocate();
         let Some(identity) = self.remove(number) else {
-            return false;
+            return false; // Not reached: `numbers` lists only open reservations.
         };
         *self.finished.entry(identity.clone()).or_default() += 1;
         self.log_event(ReservationEvent::Finished(number, identity), subtransaction);
@@ -230,7 +229,6 @@ pub fn close_running() {
     RESERVATIONS.with_borrow_mut(|reservations| reservations.running.pop());
 }
 
-/// Whether the transaction has any running effect or open reservation.
 pub fn has_any() -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.has_any())
 }

@@ -49,8 +49,8 @@ fn abandon_durably<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     Ok(outcome)
 }
 
-/// Stores an unused key as abandoned. For an existing record, tries to abandon it if it is an unfinished attempt, and
-/// otherwise returns its result.
+/// Stores an unused key as abandoned. If the key has an unfinished attempt, tries to abandon that, and if it has a
+/// finished record, returns its outcome. Fails with 55000 if this transaction holds the key.
 fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::new(checked, IncomingRequest::Nothing, deadline)?;
@@ -68,6 +68,7 @@ fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
     // `completed_at`. The other tables have no `completed_at` column, so their row is inserted as abandoned.
     let is_single_step = !matches!(call.identity, Identity::Request { .. });
     let initial_result = || Ok(is_single_step.then_some(ABANDONED));
+    // The last argument is `None` because this call updates no account.
     match crate::once::reserve(store, &call, initial_result, None)? {
         Reservation::Acquired { created_at, .. } => {
             let abandoned = RecordResult {

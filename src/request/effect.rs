@@ -32,9 +32,11 @@ impl<'a> Effect<'a> for UserEffect<'_, 'a> {
     type Returned = Outcome<'a>;
 
     fn predict(&self, _: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
-        Ok(None)
+        Ok(None) // The result of a caller's function is not known in advance.
     }
 
+    /// The record gets the form of the result that the contract stores, but the caller gets the whole result. The
+    /// outcome's `created_at` is `None` here, and `run_once` or `run_sql_once` fills it in.
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Outcome<'a>)> {
         Ok(match self.run(store)? {
             EffectEnd::Final(result) => (
@@ -84,6 +86,7 @@ impl<'a> UserEffect<'_, 'a> {
             }
             _ => Ok(result),
         };
+        // The second closure runs after the rollback, if the effect raised an error.
         let ended = subtransaction::run(
             || {
                 run_and_check()
@@ -113,14 +116,14 @@ impl<'a> UserEffect<'_, 'a> {
             EffectEnd::Final(result) => {
                 count::performed(self.checked.operation, result.state);
                 count::without_key(self.checked.operation);
-                performed_outcome(result, None)
+                performed_outcome(result, None) // no record, so no `created_at`
             }
             EffectEnd::RolledBack(result) => rolled_back_outcome(result),
         })
     }
 }
 
-/// The outcome of an effect that was rolled back: the caller gets the response, but nothing is stored.
+/// The outcome of a rolled-back effect: the caller gets the response, but no record remains, so it has no timestamps.
 fn rolled_back_outcome(result: RecordResult<'_>) -> Outcome<'_> {
     Outcome {
         state: ReportedState::Released,

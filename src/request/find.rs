@@ -105,6 +105,7 @@ fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
     let store = &checked.store;
     let identity = checked.identity()?;
     let record = store.find(identity)?;
+    // A debit's account is part of its identity. A credit's is known only from its record, so it is checked below.
     if let Identity::Debit { account_id, .. } = identity {
         if !visibility::is_visible(store, account_id)? {
             return Ok(None);
@@ -143,6 +144,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
         None => store.node_holding_key(identity, checked.parts())?,
     };
     let record = store.find(identity)?;
+    // A debit's account is part of its identity, but a credit's is known only from its record.
     let is_visible = match (identity, &record) {
         (Identity::Debit { account_id, .. }, _) => visibility::is_visible(store, account_id)?,
         (_, Some(record)) => is_record_visible(checked, record)?,

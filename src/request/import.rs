@@ -68,10 +68,11 @@ fn check_and_encode<'a>(
             request,
             comparison,
         } => (request, comparison),
+        // Not reached: built-in operations were rejected above.
         StoredRequest::Credit { .. } | StoredRequest::Message { .. } => (None, None),
     };
     let identity = checked.identity()?;
-    checked.store.prepare_import(identity)?;
+    checked.store.prepare_import(identity)?; // On Citus, locks the shards against moves.
     let (holder, _) = checked.store.holder_and_created_at(identity)?;
     let is_held = holder.transaction().is_some();
     Ok((is_held, [request, comparison, response]))

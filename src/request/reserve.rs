@@ -99,7 +99,8 @@ fn check_and_finish<'a>(
     Ok(to_datum(call, &outcome, &checked.contract))
 }
 
-/// Reserves the key for this transaction, or replays the outcome of its existing record.
+/// Reserves the key for this transaction, or replays the outcome of its existing record. If this transaction has
+/// already reserved the key, only compares the requests, and fails with 40001 if the record has been deleted since.
 fn reserve<'a>(
     checked: &CheckedRequest<'a>,
     request: Json<'a>,
@@ -112,6 +113,7 @@ fn reserve<'a>(
     let record = if is_reserved {
         store.find(call.identity)?.ok_or(Error::Serialization)?
     } else {
+        // There is no predicted result, so the new record is pending, and there is no account to update.
         match crate::once::reserve(store, &call, || Ok(None), None)? {
             Reservation::Acquired { created_at, .. } => {
                 let identity = call.identity.to_owned();
@@ -120,6 +122,7 @@ fn reserve<'a>(
                     ReservationKind::Reserved,
                     transaction::subtransaction_id(),
                 );
+                // If the reservation stays unfinished, the commit must fail before postgres_fdw commits remotely.
                 transaction::run_check_first();
                 return Ok(Outcome::acquired(created_at));
             }
@@ -160,6 +163,6 @@ fn finish_request<'a>(
             _ => Err(Error::FinishedDifferently),
         };
     }
-    checked.check_key_length()?;
+    checked.check_key_length()?; // An overlong key gets the more specific error.
     Err(Error::NotReserved)
 }

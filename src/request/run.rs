@@ -17,7 +17,6 @@ sql_functions! {
     idempotency_run_sql_once_0_1(Text, Text, Text, Jsonb, Text, Int, Interval) = run_sql_once;
 }
 
-/// The arguments that `run_once` and `run_sql_once` have in common.
 struct Arguments<'a> {
     scope: Option<Text<'a>>,
     operation: Option<Text<'a>>,
