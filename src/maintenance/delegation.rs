@@ -10,9 +10,9 @@ use crate::store::Store;
 use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
-/// Returns the expression that replaces a call, or a null pointer (`call.void()`) to leave it unchanged. A delegated
-/// call commits on its own, without this session's settings and transaction mode, so a call that depends on those must
-/// run here. So must a call with a NULL scope, which crashes Citus 14.0.1, or by a role that Citus cannot connect as.
+/// Returns the expression that replaces a call, or a null pointer (`call.void()`) to keep it. A delegated call commits
+/// on its own, so a call must run here if it is part of a larger statement, or needs this session's settings or mode.
+/// So must a call with a NULL scope, which crashes Citus 14.0.1, or by a role that Citus cannot connect as.
 pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()

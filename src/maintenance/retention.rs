@@ -59,7 +59,7 @@ fn purge_idempotency(
         let Some(batch_purged) = call
             .in_temporary_context(|call| open_to_operate(call, None)?.purge(batch_rows, round))?
         else {
-            break ""; // No table is left to purge in this round.
+            break ""; // Each table is finished, or is locked by another purge.
         };
         purged += batch_purged;
         if max_rows.is_some_and(|limit| purged >= limit) || is_out_of_time() {

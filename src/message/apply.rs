@@ -188,7 +188,8 @@ fn run_effect<'a>(
     Ok(())
 }
 
-/// Deletes the records of the messages that were not applied, so that a redelivery is treated as new.
+/// Deletes the records of the messages that were not applied, so that a redelivery is treated as new, and updates
+/// the `outcomes` of their duplicates.
 ///
 /// If the batch has further deliveries with the ID of an unapplied message, they get the same outcome as that message,
 /// even if their content differs, because no record remains to conflict with. Reporting a mismatch would be unsafe: a

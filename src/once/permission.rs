@@ -35,7 +35,7 @@ pub fn open<'a>(
     if access == Access::Operate {
         // On a Citus worker node, reject the call unless the tables are distributed. The SQL functions that purge and
         // erase records rely on this check, and have none themselves.
-        store.installation().require_shared_records()?;
+        store.installation().require_distributed_records()?;
     }
     Ok(match access {
         Access::Read | Access::Support => store.for_inspection(), // needs no Citus shard locks

@@ -120,7 +120,7 @@ impl Installation {
                 return Ok(current);
             }
         }
-        let extension = extension::owning_function(function);
+        let extension = extension::extension_of_function(function);
         let installation = Rc::new(Installation::from_catalog(extension, namespace)?);
         // Do not cache the result if a table is missing: ALTER EXTENSION ADD can supply the table without sending a
         // cache invalidation.
@@ -161,7 +161,7 @@ impl Installation {
         let mut distributed = Vec::new();
         if citus::is_installed() {
             distributed = citus::managed_tables(namespace);
-            distributed.retain(|&table| extension::owning_table(table) == extension);
+            distributed.retain(|&table| extension::extension_of_table(table) == extension);
         }
         Ok(Installation {
             // Group 0 is the coordinator.
@@ -227,7 +227,8 @@ impl Installation {
         self.shared_table(ExtensionTable::History)
     }
 
-    pub fn secret(&self) -> Result<TableRef> {
+    /// The table of the secret from which provider keys are derived.
+    pub fn secret_table(&self) -> Result<TableRef> {
         self.shared_table(ExtensionTable::Secret)
     }
 
@@ -279,8 +280,8 @@ impl Installation {
     }
 
     /// Fails on a Citus worker unless the record tables, the attempt history and `accepted_position` are all
-    /// distributed.
-    pub fn require_shared_records(&self) -> Result<()> {
+    /// distributed. A retry on another node would otherwise miss the record, and run its effect again.
+    pub fn require_distributed_records(&self) -> Result<()> {
         use ExtensionTable::{History, Positions, Records};
         if self.is_cluster_worker {
             for member in TABLES {
@@ -317,7 +318,8 @@ impl Installation {
 /// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of
 /// the called function, which may have been moved to a schema with an unrelated table of the same name.
 fn lookup_member(member: ExtensionTable, namespace: Oid, extension: Oid) -> TableLookup {
-    let is_member = |oid| extension != Oid::INVALID && extension::owning_table(oid) == extension;
+    let is_member =
+        |oid| extension != Oid::INVALID && extension::extension_of_table(oid) == extension;
     let relation = extension::lookup_relation(member.name(), namespace);
     match relation.filter(|found| is_member(found.oid)) {
         Some(found) => match found.other_kind {

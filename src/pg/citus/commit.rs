@@ -53,7 +53,7 @@ pub fn clear_writes() {
     COMMIT_STATE.take();
 }
 
-/// Forces two-phase commit if the transaction has written on another node and has an ID, which implies a local write.
+/// Forces two-phase commit if the transaction has written on another node and has an ID, and so may have written here.
 ///
 /// Must run before Citus's pre-commit callback. Calling it from this library's callback ensures that order, because
 /// callbacks run in reverse order of registration and Citus is always loaded first.

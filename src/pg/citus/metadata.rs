@@ -97,9 +97,9 @@ pub fn node_holding_key<'a>(
     schema: Text<'a>,
     key: [Text<'a>; 3],
 ) -> Option<i64> {
-    // This query asks one node, and returns its ID if `idempotency_look` finds a writer there, the negated ID if the
-    // node failed, and otherwise no row. `idempotency_look` can call this function in turn. To end that recursion, the
-    // query does nothing in the remote session, which `application_name` identifies.
+    // Asks the node whose ID replaces `{node}`. There, the SQL function `idempotency_look` reports the transaction that
+    // is writing the key. Returns the node's ID if there is one, the negated ID if the node failed, and otherwise no
+    // row. `idempotency_look` can call this function in turn, so the query does nothing in such a remote session.
     let query =
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,
@@ -117,7 +117,7 @@ pub fn node_holding_key<'a>(
     nodes.into_iter().find_map(|node| {
         let query = query.replace("{node}", &node.to_string());
         match select_bigints(&query, &[schema, key[0], key[1], key[2]]).pop() {
-            Some(..0) => errors::raise(
+            Some(id) if id < 0 => errors::raise(
                 ErrorReport::new("08006", format!("could not ask Citus node {node} whether the key is held"))
                     .hint("Check that the owner of the extension's tables can connect to that node, or call explain_request() there."),
             ),

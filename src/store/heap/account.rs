@@ -22,8 +22,8 @@ pub struct AccountRow {
 }
 
 impl HeapAccess<'_> {
-    /// Reads an account, which is `None` if it does not exist, and remembers its row for the update. Takes only a read
-    /// lock, because both access paths must lock the record table before they lock `account` for writing.
+    /// Reads an account, which is `None` if it does not exist, and remembers its row for the update. Locks the table
+    /// only in ACCESS SHARE mode, because a call must lock the record table before it locks `account` for writing.
     fn read_account(&self, account_id: i64) -> Direct<Option<AccountRow>> {
         let Some(open) = self.open_account(pg_sys::AccessShareLock) else {
             return Direct::Declined;

@@ -130,7 +130,7 @@ impl<'a> HeapAccess<'a> {
 
     /// Reads the provider secret from the table's only row, without a key. Declines if it has yet to be created.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
-        let open = self.open_auxiliary(self.installation.secret()?, pg_sys::AccessShareLock);
+        let open = self.open_auxiliary(self.installation.secret_table()?, pg_sys::AccessShareLock);
         let found = open.map(|open| {
             // SAFETY: the slot holds a row of this table.
             open.lookup(&[], Scan::ToFirstRow, |slot| unsafe {

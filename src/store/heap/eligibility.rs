@@ -263,11 +263,12 @@ fn require_objects(
 /// Returns the column numbers for direct access to a record table, or the reason why the table needs SQL.
 fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligible<ColumnNumbers> {
     require_objects(table, layout.foreign_key, &layout::record_objects(layout))?;
-    let lease_index = layout.lease_index.as_ref().map(|index| {
-        let columns = index.columns.map(|name| table.attnum(name));
-        let found = btree_index(oid, index.name).map(|oid| (oid, columns));
-        found.ok_or_else(|| format!("index \"{}\" was changed", index.name))
-    });
+    let mut lease_index = None;
+    if let Some(index) = &layout.lease_index {
+        let index_oid = btree_index(oid, index.name)
+            .ok_or_else(|| format!("index \"{}\" was changed", index.name))?;
+        lease_index = Some((index_oid, index.columns.map(|name| table.attnum(name))));
+    }
     Ok(ColumnNumbers {
         key: attnums(table, layout.key),
         request: attnums(table, layout.request),
@@ -276,7 +277,7 @@ fn check_record_table(table: &CatalogTable, oid: Oid, layout: &Layout) -> Eligib
         created_at: table.attnum(layout.created_at.name),
         read_attempt: attnums_and_types(table, layout.attempt_lookup_columns()),
         attempt: attnums(table, layout.attempt.iter().chain(layout.others)),
-        lease_index: lease_index.transpose()?,
+        lease_index,
     })
 }
 

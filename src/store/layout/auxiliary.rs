@@ -62,7 +62,7 @@ pub fn history_entry_columns() -> impl Iterator<Item = &'static Column> {
     HISTORY.others[..5].iter().chain(HISTORY.key.last())
 }
 
-/// The installed columns, index and triggers of a table.
+/// The columns, index and triggers that the extension's scripts define for `table`, for comparison with the catalog.
 pub fn auxiliary_objects(table: &AuxiliaryTable) -> Vec<TableObject> {
     let columns = table.key.iter().chain(table.others);
     let mut objects = super::columns_and_primary_key(columns, table.primary_key, table.key);

@@ -229,7 +229,7 @@ impl<'a> Store<'a> {
     /// table: it is a reference table, so no shard move can delay the commit. A worker cannot lock a reference table
     /// without contacting another node, so it uses `written`, the table that the call has written.
     fn empty_insert(&self, written: TableRef) -> EmptyInsert {
-        let secret = self.installation.secret().ok();
+        let secret = self.installation.secret_table().ok();
         match secret.filter(|&secret| self.installation.is_distributed(secret)) {
             Some(secret) if !self.installation.is_cluster_worker() => EmptyInsert {
                 table: secret.oid,

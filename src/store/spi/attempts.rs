@@ -264,7 +264,7 @@ impl<'a> Store<'a> {
 
     /// Reads the provider secret. If it is missing, inserts it and reads again. Fails with 40001 if that finds none.
     pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
-        let table = self.installation().secret()?;
+        let table = self.installation().secret_table()?;
         for _ in 0..2 {
             let rows = locks::without_index_locks(table.oid, || {
                 self.read_latest(table, AttemptAction::Secret, &[], &[ColumnType::Uuid])
