@@ -197,7 +197,7 @@ impl HeapAccess<'_> {
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
             return Ok(Direct::Declined);
         };
-        let Direct::Done(Some(mut row)) = self.fetch_account(&open, account_id, Scan::ToFirstRow)
+        let Direct::Done(Some(mut row)) = self.fetch_account(&open, account_id, Scan::PastOwnRow)
         else {
             return Ok(Direct::Declined);
         };

@@ -3,7 +3,7 @@
 use crate::identity::KeyValues;
 use crate::pg::memory::allocator;
 use crate::pg::probe::ScanKeys;
-use crate::pg::{transaction, unguarded};
+use crate::pg::{durability, transaction, unguarded};
 use crate::store::heap::relation::OpenTable;
 use crate::store::heap::Direct;
 use crate::value::Value;
@@ -20,11 +20,13 @@ pub enum IndexLookup<T> {
 
 /// How far a lookup scans above READ COMMITTED. At SERIALIZABLE, reading a newer row version adds a dependency on its
 /// writer, so a lookup must read as far as the statement that it replaces, and no further.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub enum Scan {
-    /// Like an UPDATE or a row lock, which fails at the first row if that has a newer version.
+    /// Like a row lock, which stops at the first row.
     ToFirstRow,
-    /// Like a SELECT. The lookup declines if it finds a second row.
+    /// Like an UPDATE, which fails at the first row if that has a newer version, but continues after its own row.
+    PastOwnRow,
+    /// Like a SELECT.
     ToEnd,
 }
 
@@ -48,7 +50,7 @@ impl<T> IndexLookup<T> {
 impl OpenTable<'_> {
     /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
     /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if the index is too new for the
-    /// snapshot, or if `extent` is [`Scan::ToEnd`] and a second row is visible.
+    /// snapshot, or if the scan's `extent` reaches a second visible row.
     pub fn lookup<T>(
         &self,
         key: &[Value<'_>],
@@ -72,8 +74,12 @@ impl OpenTable<'_> {
                 let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
                 let has_two_rows = uses_xact_snapshot
-                    && extent == Scan::ToEnd
                     && matches!(found, IndexLookup::Row(()))
+                    && match extent {
+                        Scan::ToFirstRow => false,
+                        Scan::PastOwnRow => durability::is_current(durability::xmin(slot)),
+                        Scan::ToEnd => true,
+                    }
                     && has_another_row(scan);
                 unguarded::index_endscan(scan);
                 (slot, found, has_two_rows)

@@ -30,6 +30,8 @@ step c_insufficient { SELECT debit_once(2, 'new', 150); }
 step c_credit { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5); }
 step c_credit_child { SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 9, 5); }
 step c_insert { INSERT INTO account VALUES (2, 200); }
+step c_insert_4 { INSERT INTO account VALUES (4, 200); }
+step c_debit_4 { SELECT debit_once(4, 'new', 5); }
 step c_commit { COMMIT; }
 
 session other
@@ -45,6 +47,9 @@ step o_reindex_records { REINDEX TABLE request_result; }
 step o_reindex_account { REINDEX TABLE account; }
 step o_lock_index { ALTER INDEX request_result_pkey SET TABLESPACE pg_default; }
 step o_delete { DELETE FROM account WHERE account_id = 2; }
+step o_leave_gap { INSERT INTO account VALUES (3, 100), (4, 100); DELETE FROM account WHERE account_id = 3; }
+step o_vacuum { VACUUM (INDEX_CLEANUP ON) account; }
+step o_delete_4 { DELETE FROM account WHERE account_id = 4; }
 step o_rebuild_key
 {
     ALTER TABLE request_result DROP CONSTRAINT request_result_pkey;
@@ -73,6 +78,8 @@ permutation c_begin o_credit o_begin o_reindex_account c_credit c_commit o_commi
 # The snapshot sees both a deleted account and its replacement. Even an insufficient debit notices the deletion.
 permutation c_begin o_delete c_insert c_insufficient c_commit
 permutation c_begin o_delete c_replica c_debit c_commit
+# The replacement fills a gap, so it comes first in the index. The UPDATE goes on to the deleted row.
+permutation o_leave_gap o_vacuum c_begin o_delete_4 c_insert_4 c_debit_4 c_commit
 # Without the foreign key's check, the UPDATE passes over the insufficient old row.
 permutation c_begin o_delete c_replica c_insert c_insufficient c_commit
 # An index that was built after the snapshot has the old row under its new key.
