@@ -29,7 +29,7 @@ const BIGINT: ElementType = ElementType {
 const fn varlena_type(oid: Oid) -> ElementType {
     ElementType {
         oid,
-        length: -1,
+        length: -1, // Variable length.
         by_value: false,
         alignment: b'i' as c_char,
     }
@@ -74,7 +74,7 @@ unsafe fn construct<'a, 'v>(
         let array = pg_sys::construct_md_array(
             datums.as_mut_ptr(),
             nulls.as_mut_ptr(),
-            1,
+            1, // ndims
             &mut count,
             &mut lower_bound,
             element_type.oid,
@@ -86,8 +86,6 @@ unsafe fn construct<'a, 'v>(
     })
 }
 
-/// The elements of a `text[]`.
-///
 /// # Safety
 /// `datum` is a non-null array of texts that lives as long as `'a`.
 pub unsafe fn read_texts<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>> {
@@ -99,8 +97,6 @@ pub unsafe fn read_texts<'a>(memory: Memory<'a>, datum: Datum) -> List<Text<'a>>
     }
 }
 
-/// The elements of a `jsonb[]`.
-///
 /// # Safety
 /// `datum` is a non-null array of jsonbs that lives as long as `'a`.
 pub unsafe fn read_jsons<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>> {
@@ -112,8 +108,6 @@ pub unsafe fn read_jsons<'a>(memory: Memory<'a>, datum: Datum) -> List<Json<'a>>
     }
 }
 
-/// The elements of a `bigint[]`.
-///
 /// # Safety
 /// `datum` is a non-null array of bigints that lives as long as `'a`.
 pub unsafe fn read_bigints<'a>(memory: Memory<'a>, datum: Datum) -> List<i64> {

@@ -35,8 +35,7 @@ pub fn object<'a>(memory: Memory<'a>, name: &'static str, number: i64) -> Json<'
             pgrx::set_varsize_4b(varlena.cast(), size as i32);
             let words = varlena.add(VARLENA_HEADER).cast::<u32>();
             *words = pg_sys::JB_FOBJECT | 1;
-            // In the `jsonb` format, the first of every `JB_OFFSET_STRIDE` entries holds an end offset instead of a
-            // length.
+            // The first of every `JB_OFFSET_STRIDE` entries holds an end offset, which here equals the key's length.
             *words.add(1) = pg_sys::JENTRY_ISSTRING | pg_sys::JENTRY_HAS_OFF | name.len() as u32;
             // The length in the number's entry includes the alignment padding before it.
             let padded_size = size - KEY_OFFSET - name.len();
@@ -76,7 +75,6 @@ pub fn copy<'a>(memory: Memory<'a>, json: &OwnedJson) -> Json<'a> {
     build(memory, |writer| writer.value(json.node()))
 }
 
-/// Whether the value is an object with this key.
 pub fn has_member(json: Json<'_>, key: &str) -> bool {
     Node::from_json(json).member(key.as_bytes()).is_some()
 }
@@ -88,7 +86,6 @@ pub fn equal(a: Json<'_>, b: Json<'_>) -> bool {
     a.bytes() == b.bytes() || unsafe { pg_sys::compareJsonbContainers(root(a), root(b)) == 0 }
 }
 
-/// Whether the value is JSON `null`.
 pub fn is_null(json: Json<'_>) -> bool {
     matches!(Node::from_json(json), Node::Null)
 }

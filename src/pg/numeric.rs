@@ -59,7 +59,7 @@ impl<'a> Numeric<'a> {
         if header & FORMAT_MASK == SHORT {
             Parts {
                 is_negative: header & SHORT_NEGATIVE != 0,
-                // The weight is a seven-bit number in two's complement.
+                // The weight is a seven-bit number in two's complement, so its sign bit counts as -64.
                 weight: i32::from(header & SHORT_WEIGHT_MASK)
                     - i32::from(header & SHORT_WEIGHT_SIGN),
                 scale: usize::from((header & SHORT_SCALE_MASK) >> SHORT_SCALE_SHIFT),
@@ -84,8 +84,8 @@ impl<'a> Numeric<'a> {
         let integer_digits = match (parts.groups.first(), usize::try_from(parts.weight)) {
             (Some(&first), Ok(weight)) => {
                 // The first group is shown without leading zeros, and each of the others with four digits.
-                let log = u16::from_ne_bytes(first).checked_ilog10().unwrap_or(0);
-                log as usize + 1 + 4 * weight
+                let first_digits = u16::from_ne_bytes(first).checked_ilog10().unwrap_or(0) + 1;
+                first_digits as usize + 4 * weight
             }
             // Zero has no groups, and a pure fraction has a negative weight. Both show the integer part "0".
             _ => 1,
@@ -106,17 +106,19 @@ impl<'a> Numeric<'a> {
             ..
         } = self.parts();
         let zero_groups = |count: i32| "0000".repeat(usize::try_from(count).unwrap_or(0));
-        // Writes the digit groups, padded with zero groups on either side so that the units group is included.
+        // Write four digits per group. The zero groups between the stored groups and the decimal point are not stored,
+        // so add them: in front for a number below 1 (including the integer part), and behind for one such as 1e8.
         let mut text = zero_groups(-weight);
         for &group in groups {
             let digit = |power| char::from(b'0' + (u16::from_ne_bytes(group) / power % 10) as u8);
             text.extend([1000, 100, 10, 1].map(digit));
         }
         text.push_str(&zero_groups(weight + 1 - groups.len() as i32));
-        let point = 4 * (usize::try_from(weight).unwrap_or(0) + 1);
-        if text.len() > point {
+        let integer_digits = 4 * (usize::try_from(weight).unwrap_or(0) + 1);
+        let has_fraction = text.len() > integer_digits;
+        if has_fraction {
             text.truncate(text.trim_end_matches('0').len());
-            text.insert(point, '.');
+            text.insert(integer_digits, '.');
         }
         // Replaces the leading zeros of the first group with the sign. The group's last digit always stays.
         let first_digits = text.bytes().take(3);
@@ -128,10 +130,10 @@ impl<'a> Numeric<'a> {
 
 impl PartialEq for Numeric<'_> {
     fn eq(&self, other: &Self) -> bool {
-        if self.special().or(other.special()).is_some() {
+        if self.special().is_some() || other.special().is_some() {
             return self.0 == other.0;
         }
-        // The server normalizes everything except the scale. Zero is positive and has weight 0.
+        // Equal numbers can differ only in scale, because the server normalizes the rest: even zero has only one form.
         let (a, b) = (self.parts(), other.parts());
         (a.is_negative, a.weight, a.groups) == (b.is_negative, b.weight, b.groups)
     }
@@ -144,20 +146,23 @@ pub fn encode(text: &str) -> Vec<u8> {
     // The power of ten that the last digit stands for.
     let last_power = exponent.parse().unwrap_or(0) - fraction.len() as i32;
     let (mut groups, mut weight) = (Vec::<u16>::new(), 0);
-    // Reads the digits from right to left. Groups are prepended only as far as a nonzero digit needs them.
-    for (power, digit) in (last_power..).zip(mantissa.bytes().rev().filter(u8::is_ascii_digit)) {
+    // Add each nonzero digit to its group of four, from right to left, so that the first and last groups are not zero.
+    let digits_from_right = mantissa.bytes().rev().filter(u8::is_ascii_digit);
+    for (power, digit) in (last_power..).zip(digits_from_right) {
         if digit != b'0' {
-            let new_groups = if groups.is_empty() {
+            let (group_weight, power_in_group) = (power.div_euclid(4), power.rem_euclid(4) as u32);
+            // Prepend zero groups until `groups[0]` is this digit's group.
+            let missing_groups = if groups.is_empty() {
                 1
             } else {
-                power.div_euclid(4) - weight
+                group_weight - weight
             };
-            groups.splice(..0, (0..new_groups).map(|_| 0));
-            groups[0] += u16::from(digit - b'0') * 10_u16.pow(power.rem_euclid(4) as u32);
-            weight = power.div_euclid(4);
+            groups.splice(..0, (0..missing_groups).map(|_| 0));
+            groups[0] += u16::from(digit - b'0') * 10_u16.pow(power_in_group);
+            weight = group_weight;
         }
     }
-    let sign = u16::from(text.starts_with('-') && !groups.is_empty());
+    let sign = u16::from(text.starts_with('-') && !groups.is_empty()); // Zero is never negative.
     let scale = (-last_power).max(0) as u16;
     // Like the server, use the short format if its one header word can hold the scale and the seven-bit weight.
     let is_short = scale <= SHORT_SCALE_MASK >> SHORT_SCALE_SHIFT && (-64..64).contains(&weight);

@@ -48,7 +48,6 @@ pub fn datum(value: Value<'_>) -> Option<Datum> {
     }
 }
 
-/// The OID of a column's type.
 pub fn type_of(kind: ColumnType) -> pg_sys::Oid {
     match kind {
         ColumnType::Bigint => pg_sys::INT8OID,

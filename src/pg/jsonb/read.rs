@@ -47,7 +47,6 @@ pub enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Returns the top-level node of a `jsonb` value.
     pub fn from_json(json: Json<'a>) -> Self {
         Self::from_container(json.bytes())
     }
@@ -64,7 +63,6 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The array or object, or `None` for a scalar.
     pub fn container(self) -> Option<Container<'a>> {
         match self {
             Node::Array(container) | Node::Object(container) => Some(container),
@@ -95,12 +93,14 @@ impl<'a> Node<'a> {
 
     /// The members of an object in [`key_order`], or the elements of an array with empty keys. A scalar has none.
     pub fn children(self) -> Children<'a> {
-        let container = self.container().unwrap_or(Container(&[0; WORD]));
+        const EMPTY: Container<'_> = Container(&[0; WORD]);
+        let container = self.container().unwrap_or(EMPTY);
         let (remaining, is_object) = (container.len(), container.is_object());
         Children {
             container,
             remaining,
             keys: is_object.then(|| container.cursor_at(0)),
+            // An object's values follow all its keys.
             values: container.cursor_at(if is_object { remaining } else { 0 }),
         }
     }
@@ -148,6 +148,7 @@ impl<'a> Container<'a> {
     /// nearest entry that holds an offset.
     fn cursor_at(self, index: usize) -> Cursor {
         let entries_per_child = if self.is_object() { 2 } else { 1 };
+        // The children's data follows the header and the entries.
         let data = WORD * (1 + self.len() * entries_per_child);
         let mut start = data;
         for previous in (0..index).rev() {
@@ -194,6 +195,7 @@ impl Cursor {
     #[inline]
     fn next_value<'a>(&mut self, container: Container<'a>) -> Node<'a> {
         let (kind, start, end) = self.advance(container);
+        // Numbers and containers are preceded by alignment padding.
         let aligned = || &container.0[start.next_multiple_of(WORD)..end];
         match kind {
             entry::STRING => Node::String(&container.0[start..end]),

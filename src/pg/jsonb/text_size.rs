@@ -6,10 +6,8 @@ use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
 use crate::value::Json;
 
-/// The measurements of a `jsonb` value's text form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TextSize {
-    /// The length of the text, in bytes.
     pub bytes: usize,
     /// The depth of nested arrays and objects.
     pub levels: usize,
@@ -17,6 +15,7 @@ pub struct TextSize {
     pub has_special_number: bool,
 }
 
+/// Measures the text of `json`. Uses a stack of iterators instead of recursion, which deep nesting could overflow.
 pub fn measure(json: Json<'_>) -> TextSize {
     let root = Node::from_json(json);
     let mut size = TextSize {
@@ -49,33 +48,31 @@ fn is_special_number(node: Node<'_>) -> bool {
 /// The text length of a scalar, or of a container's brackets, separators and key quotes, in bytes.
 #[inline]
 fn shallow_length(node: Node<'_>) -> usize {
+    const QUOTES: usize = 2;
     let punctuation = |count: usize| "[]".len() + ", ".len() * count.saturating_sub(1);
     match node {
         Node::Null => "null".len(),
         Node::Bool(true) => "true".len(),
         Node::Bool(false) => "false".len(),
         Node::Number(number) => number.text_size(),
-        Node::String(string) => r#""""#.len() + escaped_length(string),
+        Node::String(string) => QUOTES + escaped_length(string),
         Node::Array(array) => punctuation(array.len()),
-        Node::Object(object) => punctuation(object.len()) + r#""": "#.len() * object.len(),
+        Node::Object(object) => punctuation(object.len()) + (QUOTES + ": ".len()) * object.len(),
     }
 }
 
 /// The length of a string with its escapes, without quotes.
 fn escaped_length(content: &[u8]) -> usize {
     let is_escaped = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
-    let unescaped = content.len();
-    // Most strings have no escapes; the compiler vectorizes this loop.
-    if !content
-        .iter()
-        .fold(false, |any, &byte| any | is_escaped(byte))
-    {
-        return unescaped;
+    // Most strings have no escapes, so check that first. Unlike `any`, this fold has no early exit, and is vectorized.
+    let has_escapes = content.iter().fold(false, |any, &b| any | is_escaped(b));
+    if !has_escapes {
+        return content.len();
     }
     let extra_bytes = content.iter().map(|&byte| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' | b'\x08' | b'\x0C' => 1,
         0..b' ' => r"\u0000".len() - 1,
         _ => 0,
     });
-    unescaped + extra_bytes.sum::<usize>()
+    content.len() + extra_bytes.sum::<usize>()
 }

@@ -36,6 +36,7 @@ impl<'b> Writer<'b> {
             stack: Vec::new(),
         };
         write(&mut writer);
+        // `write` must have written a complete value, and the same number of bytes as in the measuring pass.
         assert!(writer.stack.is_empty() && writer.length > 0);
         assert!(writer.buffer.is_empty() || writer.buffer.len() == writer.length);
         writer.length
@@ -55,6 +56,7 @@ impl<'b> Writer<'b> {
 
     /// Ends the innermost array or object. Panics unless all its children have been written.
     pub fn end(&mut self) {
+        // The entries end where the data starts, so the container is full once the written entries reach that offset.
         let is_full = |container: OpenContainer| {
             container.entries_start + WORD * container.entries_written == container.data_start
         };
@@ -62,7 +64,7 @@ impl<'b> Writer<'b> {
         self.add_entry(entry::CONTAINER);
     }
 
-    /// Copies a value unchanged, so numbers keep their scale.
+    /// Writes `node` as the next child, or as the top-level value. It is copied unchanged, so numbers keep their scale.
     pub fn value(&mut self, node: Node<'_>) {
         if self.stack.is_empty() && node.container().is_none() {
             // A top-level scalar is stored as a one-element array.
