@@ -45,6 +45,7 @@ impl Level {
                 pg_sys::RecoveryInProgress(),
             )
         };
+        // The levels are numbered in order of increasing durability, and `REMOTE_FLUSH` is the value `on`.
         let minimum = match durability {
             Durability::Session => SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF,
             Durability::Synchronous => SyncCommitLevel::SYNCHRONOUS_COMMIT_REMOTE_FLUSH,
@@ -132,16 +133,16 @@ pub fn wait(xmins: Vec<u32>, durability: Durability, limit: Option<Duration>) ->
     wal::flush(last_commit);
     match level {
         Level::LocalFlush => true,
-        // A synchronous commit's position is unknown, so the standbys must confirm all WAL that is flushed by now.
+        // `last_commit` covers only asynchronous commits, so the standbys must confirm all WAL that is flushed by now.
         Level::Standbys(confirmation) => {
-            standbys::wait(confirmation, wal::flush_partial_record(), limit)
+            standbys::wait(confirmation, wal::position_for_standbys(), limit)
         }
     }
 }
 
-/// Returns the WAL position to flush for the commits of `xmins`, which can be zero for synchronous commits. Returns
-/// `None` if no wait is needed, because each is known to be durable at `level` or is the current transaction. The
-/// current transaction's own rows need no wait, since they become durable with its commit.
+/// Returns `None` if no transaction in `xmins` needs a wait: each is known to be durable at `level`, or is the current
+/// transaction, whose rows become durable with its commit. Otherwise returns the WAL position to flush for the others.
+/// That can be zero, because `pg_xact` tracks only the positions of asynchronous commits.
 fn last_commit_to_wait_for(mut xmins: Vec<u32>, level: Level) -> Option<XLogRecPtr> {
     if xmins.contains(&UNKNOWN_XMIN) {
         return Some(wal::insert_position());

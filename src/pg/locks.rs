@@ -41,13 +41,14 @@ pub fn try_with_read_lock<T>(table: Oid, f: impl FnOnce() -> T) -> Option<T> {
     Some(result)
 }
 
-/// Runs `f`, then releases the read locks that it took on the table's indexes. Locks that were already held are kept.
+/// Runs `f`, then releases the read locks that it took on the table's indexes, so that a later write to the table
+/// cannot deadlock with REINDEX. Locks that were already held are kept.
 pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     lock_for_reading(table);
     // A read locks indexes in the same mode as their table: ACCESS SHARE for a SELECT, and ROW SHARE for a foreign key
     // check.
     let modes = [pg_sys::AccessShareLock as i32, pg_sys::RowShareLock as i32];
-    let not_held: Vec<(Oid, i32)> = index_oids(table)
+    let not_held_before: Vec<(Oid, i32)> = index_oids(table)
         .into_iter()
         .flat_map(|index| modes.map(|mode| (index, mode)))
         .filter(|&(index, mode)| !is_held(index, mode))
@@ -56,7 +57,7 @@ pub fn without_index_locks<T>(table: Oid, f: impl FnOnce() -> T) -> T {
     // of the current resource owner. Running `f` under the transaction's owner puts all index locks under one owner.
     let owner = ResourceOwnerGuard::switch_to_transaction();
     let result = f();
-    for (index, mode) in not_held {
+    for (index, mode) in not_held_before {
         let tag = lock_tag(index);
         // `f` may have taken the lock several times, and each call releases it once. `false` is `sessionLock`.
         // SAFETY: `f` took the lock under the current resource owner, which `LockRelease` requires.
@@ -108,6 +109,7 @@ fn is_held(relation: Oid, mode: i32) -> bool {
     compat::holds_lock(&lock_tag(relation), mode)
 }
 
+/// The lock manager's tag for a relation of this database, like `SET_LOCKTAG_RELATION`.
 fn lock_tag(relation: Oid) -> pg_sys::LOCKTAG {
     pg_sys::LOCKTAG {
         // SAFETY: reads a backend-local variable.

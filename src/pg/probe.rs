@@ -23,7 +23,6 @@ pub enum Holder {
 }
 
 impl Holder {
-    /// The transaction that holds the key, if there is one.
     pub fn transaction(self) -> Option<TransactionId> {
         match self {
             Holder::Unknown | Holder::NoEntry | Holder::RowExists => None,
@@ -35,27 +34,27 @@ impl Holder {
 }
 
 /// Finds the open transaction, if any, that is writing the row of `table` with a given primary key. Does not wait.
-/// `columns` are the primary key's columns, and `identity` holds their values.
-pub fn holder(table: Oid, columns: &[Column], identity: &[Value<'_>]) -> Holder {
-    probe_table(table, columns, identity, None).0
+/// `columns` are the primary key's columns, and `key_values` holds their values.
+pub fn holder(table: Oid, columns: &[Column], key_values: &[Value<'_>]) -> Holder {
+    probe_table(table, columns, key_values, None).0
 }
 
 /// Like [`holder`], but if an open transaction has inserted the row, also returns the row's value in the column
-/// `since`. That value is `None` if it is NULL, or if the column is missing or is no longer a `timestamptz`.
+/// `created_at`. That value is `None` if it is NULL, or if the column is missing or is no longer a `timestamptz`.
 pub fn holder_and_created_at(
     table: Oid,
     columns: &[Column],
-    identity: &[Value<'_>],
-    since: &Column,
+    key_values: &[Value<'_>],
+    created_at: &Column,
 ) -> (Holder, Option<i64>) {
-    let number = CString::new(since.name).map_or(0, |name| {
+    let number = CString::new(created_at.name).map_or(0, |name| {
         // SAFETY: the name is NUL-terminated, and a missing column yields 0.
         unsafe { pg_sys::get_attnum(table, name.as_ptr()) }
     });
     // SAFETY: `get_atttype` is called only for an attribute number that exists.
     let is_timestamp = number > 0
         && unsafe { pg_sys::get_atttype(table, number) } == values::type_of(ColumnType::Timestamp);
-    probe_table(table, columns, identity, is_timestamp.then_some(number))
+    probe_table(table, columns, key_values, is_timestamp.then_some(number))
 }
 
 /// Returns the top-level transaction of a subtransaction. The caller must have seen `transaction` running during the
@@ -65,13 +64,13 @@ pub fn topmost(transaction: TransactionId) -> TransactionId {
     unsafe { pg_sys::SubTransGetTopmostTransaction(transaction) }
 }
 
-/// Finds the holder of a key through the primary key index. If `since_attnum` is the attribute number of a
+/// Finds the holder of a key through the primary key index. If `time_attnum` is the attribute number of a
 /// `timestamptz` column and the row found is an uncommitted insert, also returns the value of that column.
 fn probe_table(
     table: Oid,
     columns: &[Column],
-    identity: &[Value<'_>],
-    since_attnum: Option<i16>,
+    key_values: &[Value<'_>],
+    time_attnum: Option<i16>,
 ) -> (Holder, Option<i64>) {
     const UNKNOWN: (Holder, Option<i64>) = (Holder::Unknown, None);
     // SAFETY: the index and the table are closed below, or by the abort of the (sub)transaction. `scan_dirty` runs only
@@ -88,22 +87,22 @@ fn probe_table(
         } else {
             Oid::INVALID
         };
-        let holder = if index_oid == Oid::INVALID {
+        let result = if index_oid == Oid::INVALID {
             UNKNOWN
         } else {
             let index = pg_sys::index_open(index_oid, pg_sys::AccessShareLock as i32);
-            let holder = if has_key_columns(index, table, columns) {
-                scan_dirty(heap, index, identity, since_attnum)
+            let result = if has_key_columns(index, table, columns) {
+                scan_dirty(heap, index, key_values, time_attnum)
             } else {
                 UNKNOWN
             };
             // Release the index lock now to avoid a deadlock. A REINDEX that waits for this index already holds a lock
             // on the table, which would block this call's next write.
             pg_sys::index_close(index, pg_sys::AccessShareLock as i32);
-            holder
+            result
         };
         pg_sys::relation_close(heap, pg_sys::NoLock as i32);
-        holder
+        result
     }
 }
 
@@ -134,23 +133,23 @@ unsafe fn has_key_columns(index: pg_sys::Relation, table: Oid, columns: &[Column
     }
 }
 
-/// Scans the primary key index for the key values in `identity`, with a dirty snapshot. Returns the state of the key
-/// and, if the row found is an uncommitted insert, the value of the row's column `since_attnum`.
+/// Scans the primary key index for `key_values` with a dirty snapshot, which also sees uncommitted rows. Returns the
+/// key's state and, if the row found is an uncommitted insert, the value of the row's column `time_attnum`.
 ///
 /// # Safety
-/// `index` is the primary key of `heap`, and both are open. `identity` matches the types of the key columns.
-/// `since_attnum` is the attribute number of a `timestamptz` column of the table.
+/// `index` is the primary key of `heap`, and both are open. `key_values` matches the types of the key columns.
+/// `time_attnum` is the attribute number of a `timestamptz` column of the table.
 unsafe fn scan_dirty(
     heap: pg_sys::Relation,
     index: pg_sys::Relation,
-    identity: &[Value<'_>],
-    since_attnum: Option<i16>,
+    key_values: &[Value<'_>],
+    time_attnum: Option<i16>,
 ) -> (Holder, Option<i64>) {
     // SAFETY: the caller guarantees open relations and matching types; the snapshot outlives the scan, and a dirty
     // snapshot needs only its type set. The closure owns nothing that needs dropping.
     unsafe {
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let mut keys = ScanKeys::new(identity);
+            let mut keys = ScanKeys::new(key_values);
             let mut dirty = pg_sys::SnapshotData {
                 snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
                 ..Default::default()
@@ -165,7 +164,7 @@ unsafe fn scan_dirty(
             } else {
                 Holder::NoEntry
             };
-            let mut since = None;
+            let mut created_at = None;
             let mut has_row = has_entry
                 && (unguarded::index_fetch_heap(scan, slot)
                     || unguarded::index_getnext_slot(scan, forward, slot));
@@ -183,10 +182,10 @@ unsafe fn scan_dirty(
                     (inserter, _) => Holder::Transaction(inserter),
                 };
                 let is_being_inserted = dirty.xmin != pg_sys::InvalidTransactionId;
-                if let Some(number) = since_attnum.filter(|_| is_being_inserted) {
+                if let Some(number) = time_attnum.filter(|_| is_being_inserted) {
                     let position = number as usize - 1;
                     unguarded::slot_getsomeattrs_int(slot, i32::from(number));
-                    since = (!*(*slot).tts_isnull.add(position))
+                    created_at = (!*(*slot).tts_isnull.add(position))
                         .then(|| (*(*slot).tts_values.add(position)).value() as i64);
                 }
                 // Stop at the first holder. After a row without one, continue, because another version may have one.
@@ -195,7 +194,7 @@ unsafe fn scan_dirty(
             }
             unguarded::index_endscan(scan);
             unguarded::ExecDropSingleTupleTableSlot(slot);
-            (holder, since)
+            (holder, created_at)
         })
     }
 }
@@ -210,14 +209,14 @@ pub struct ScanKeys {
 }
 
 impl ScanKeys {
-    /// Builds an equality scan key for each value in `identity`: a primary key's `text`, `uuid` or `bigint` columns.
+    /// Builds an equality scan key for each column of a primary key, whose values are `text`, `uuid` or `bigint`.
     ///
     /// # Safety
-    /// Called inside `pg_guard_ffi_boundary`; the values in `identity` outlive the scan.
-    pub unsafe fn new(identity: &[Value<'_>]) -> Self {
+    /// Called inside `pg_guard_ffi_boundary`; the `key_values` outlive the scan.
+    pub unsafe fn new(key_values: &[Value<'_>]) -> Self {
         let mut keys = [pg_sys::ScanKeyData::default(); MAX_KEY_COLUMNS];
         let mut count = 0;
-        for (key, value) in keys.iter_mut().zip(identity) {
+        for (key, value) in keys.iter_mut().zip(key_values) {
             count += 1;
             let equality = match value {
                 Value::Text(_) => pg_sys::F_TEXTEQ,
@@ -228,7 +227,7 @@ impl ScanKeys {
             unsafe {
                 unguarded::ScanKeyInit(
                     key,
-                    count,
+                    count, // The index column's number, which starts at 1.
                     pg_sys::BTEqualStrategyNumber as u16,
                     Oid::from(equality),
                     values::datum(*value).unwrap_or(pg_sys::Datum::null()),
@@ -242,8 +241,8 @@ impl ScanKeys {
     }
 
     /// Replaces the values to search for. They must have the same types as the previous values.
-    pub fn set(&mut self, identity: &[Value<'_>]) {
-        for (key, value) in self.keys.iter_mut().zip(identity) {
+    pub fn set(&mut self, key_values: &[Value<'_>]) {
+        for (key, value) in self.keys.iter_mut().zip(key_values) {
             key.sk_argument = values::datum(*value).unwrap_or(pg_sys::Datum::null());
         }
     }

@@ -21,14 +21,13 @@ impl Connection {
 
     /// Prepares and saves an internal statement that must use an index.
     pub fn prepare_by_index(&self, text: &str, parameters: &[ColumnType]) -> PreparedPlan {
-        // A statement that is prepared here looks up a complete primary key, so a generic plan suits all parameter
-        // values.
+        // These statements look up a complete primary key, so a generic plan suits all parameter values.
         let plan = self.prepare_and_keep(text, parameters, pg_sys::CURSOR_OPT_GENERIC_PLAN);
         let plan = PreparedPlan {
             plan,
             indexed_generation: Some(Box::leak(Box::default())),
         };
-        plan.refresh();
+        plan.refresh(); // Builds the first plan, with sequential scans disabled.
         plan
     }
 
@@ -100,20 +99,22 @@ impl PreparedPlan {
     /// JIT is disabled during planning too: before PostgreSQL 18, `enable_seqscan = off` gives an unavoidable
     /// sequential scan such a high cost that every execution would be compiled.
     fn refresh(self) -> bool {
-        let Some(generation) = self.indexed_generation else {
+        let Some(indexed_generation) = self.indexed_generation else {
             return self.fetch_generation(None).is_some();
         };
-        let expected = generation.get();
+        let expected = indexed_generation.get();
+        // `fetch_generation` discards a plan that the server has rebuilt, so that the second fetch plans it again.
         let must_replan = expected.is_none() || self.fetch_generation(expected) != expected;
         if must_replan {
             let settings = [(c"enable_seqscan", c"off"), (c"jit", c"off")];
-            generation.set(setting::with(&settings, || self.fetch_generation(None)));
+            indexed_generation.set(setting::with(&settings, || self.fetch_generation(None)));
         }
-        generation.get().is_some()
+        indexed_generation.get().is_some()
     }
 
-    /// Gets the cached plan, replanning if necessary, and returns its generation, which increases with each replanning,
-    /// or `None` if there is no plan. If `expected` is another generation, discards the plan so the next call replans.
+    /// Returns the generation of the cached plan, which the server increments at each replanning, or `None` if there is
+    /// no plan. An invalid plan is rebuilt first. If `expected` is set and the generation differs from it, the plan is
+    /// then marked invalid, so that the next call replans.
     fn fetch_generation(self, expected: Option<i32>) -> Option<i32> {
         // SAFETY: SPI is connected, and the saved plan has one statement. Clearing `is_valid` is allowed at any time,
         // as the server's invalidation callbacks do. The plan reference is acquired and released under
@@ -145,15 +146,19 @@ impl PreparedPlan {
             let (resolved, is_valid) = unsafe {
                 let namespace = pg_sys::get_namespace_oid(schema.as_ptr(), true);
                 let resolved = pg_sys::get_relname_relid(name.as_ptr(), namespace);
-                // With this setting, which needs a server built for debugging, each lookup invalidates every plan.
+                // With `debug_discard_caches`, which needs a debugging build, each lookup invalidates every plan. No
+                // retry could succeed then, so the plan is assumed to be valid.
                 let is_debugging = pg_sys::debug_discard_caches > 0;
                 let is_valid = is_debugging || pg_sys::SPI_plan_is_valid(self.plan);
                 (resolved, is_valid)
             };
+            if resolved != table.oid {
+                return false;
+            }
             // Renaming a schema invalidates every plan. If the plan is still valid, no such rename has happened since
             // `refresh`, so the plan uses the table whose OID is `resolved`.
-            if resolved != table.oid || is_valid {
-                return resolved == table.oid && extension::owner_of(resolved) == Some(table.owner);
+            if is_valid {
+                return extension::owner_of(resolved) == Some(table.owner);
             }
         }
         false
@@ -168,10 +173,10 @@ impl PreparedPlan {
         let force_custom = pg_sys::PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN as i32;
         // SAFETY: the caller guarantees the connection and the parameters, and a saved plan is never freed.
         unsafe {
-            if self.indexed_generation.is_none()
-                || pg_sys::plan_cache_mode != force_custom
-                || !pg_sys::SPI_is_cursor_plan(self.plan)
-            {
+            let must_override_mode = self.indexed_generation.is_some()
+                && pg_sys::plan_cache_mode == force_custom
+                && pg_sys::SPI_is_cursor_plan(self.plan);
+            if !must_override_mode {
                 pg_sys::SPI_execute_plan(self.plan, values, nulls, read_only, 0);
                 return;
             }
@@ -191,7 +196,6 @@ impl PreparedPlan {
 /// The arguments, expected result types and target table for one execution of a statement.
 pub struct StatementRun<'r, 'v> {
     pub arguments: &'r [Value<'v>],
-    /// The types of the result's columns.
     pub result_types: &'r [ColumnType],
     /// The table that the statement is meant to access. It is verified before execution, because a concurrent rename
     /// could give its name to another table.
@@ -212,7 +216,6 @@ pub struct NamedTable<'r> {
 pub enum PlanMismatch {
     /// The table name now resolves to a different table.
     OtherTable,
-    /// A result column has an unexpected type.
     ColumnType,
 }
 
@@ -236,6 +239,7 @@ pub fn read_latest<'a>(
     // SAFETY: the snapshot is popped below, or by the abort of the (sub)transaction.
     unsafe {
         pg_sys::PushActiveSnapshot(pg_sys::GetLatestSnapshot());
+        // With `read_only` true, SPI uses the active snapshot instead of taking one.
         let rows = execute_plan(memory, get_plan, run, true);
         pg_sys::PopActiveSnapshot();
         rows

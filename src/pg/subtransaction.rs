@@ -57,7 +57,7 @@ pub fn run<T, E>(
     recover: impl Fn(RaisedError) -> Result<T, E>,
 ) -> Result<T, E> {
     let subtransaction = Subtransaction::begin();
-    let on_error = AssertUnwindSafe(subtransaction);
+    let to_roll_back = AssertUnwindSafe(subtransaction);
     let recover = AssertUnwindSafe(recover);
     let body = AssertUnwindSafe(move || {
         let result = f();
@@ -70,7 +70,7 @@ pub fn run<T, E>(
     PgTryBuilder::new(body)
         .catch_others(move |cause| {
             // Makes the closure capture the `AssertUnwindSafe` wrappers, instead of only their fields.
-            let (subtransaction, recover) = (&on_error, &recover);
+            let (subtransaction, recover) = (&to_roll_back, &recover);
             if !matches!(cause, CaughtError::PostgresError(_)) {
                 subtransaction.roll_back();
                 cause.rethrow()

@@ -12,7 +12,6 @@ use core::ffi::{c_void, CStr};
 use core::ptr::null_mut;
 use pgrx::pg_sys::{self, SubXactEvent, XactEvent};
 
-/// The identifier of the current (sub)transaction.
 pub fn subtransaction_id() -> pg_sys::SubTransactionId {
     // SAFETY: reads only this backend's transaction state.
     unsafe { pg_sys::GetCurrentSubTransactionId() }
@@ -58,8 +57,8 @@ pub fn force_synchronous_commit() {
     }
     IS_COMMIT_FORCED.set(true);
     if citus::is_installed() {
-        // With Citus, `ensure_wal_record` is postponed until commit. It assigns a transaction ID, which
-        // `require_atomic_commit` would mistake for evidence of a local write.
+        // Leave `ensure_wal_record` to `finish_forced_commit`. Calling it now would assign a transaction ID, which
+        // `citus::require_atomic_commit` would take for a local write, and so force a needless two-phase commit.
         citus::force_synchronous_commit();
     } else {
         ensure_wal_record();
@@ -142,7 +141,8 @@ pub fn commit() {
     }
 }
 
-/// Commits, and begins the transaction for the next step of a purge, at READ COMMITTED and with asynchronous commit.
+/// Commits, and begins the transaction for the next step of a purge. It uses READ COMMITTED, to avoid serialization
+/// failures, and asynchronous commit, because a later purge repeats any deletion that a crash has undone.
 pub fn commit_and_begin() {
     commit();
     setting::set_local(c"transaction_isolation", c"read committed");

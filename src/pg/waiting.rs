@@ -15,7 +15,6 @@ use core::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use core::time::Duration;
 use pgrx::pg_sys::{self, LockTagType, TransactionId};
 
-/// The result of a wait for another transaction.
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
@@ -32,7 +31,7 @@ pub enum Wait {
 const REPEAT_INTERVAL_MS: c_int = 10;
 
 /// The trigger depth of the statement that the timer applies to.
-static DEPTH: AtomicI32 = AtomicI32::new(0);
+static TRIGGER_DEPTH: AtomicI32 = AtomicI32::new(0);
 
 /// Set when the timer has requested a query cancel, and cleared when the resulting error is caught.
 static CANCEL_REQUESTED: AtomicBool = AtomicBool::new(false);
@@ -60,9 +59,10 @@ fn timer_id() -> c_int {
     })
 }
 
-/// The timer's handler. Requests a query cancel if the backend is waiting for another transaction at trigger depth
-/// `DEPTH`. If a cancel is already pending, it does nothing, so that a user's cancel is not mistaken for a timeout.
-/// This signal handler takes no locks, so the wait may have just ended; dropping [`TimerGuard`] withdraws the request.
+/// The timer's signal handler. Requests a query cancel if the backend is waiting for another transaction, unless the
+/// wait is inside a trigger that began after the timer. Does nothing if a cancel is already pending, so that a user's
+/// cancel is not mistaken for a timeout. The handler takes no locks, so the wait may end before the cancel is
+/// processed; dropping [`TimerGuard`] then withdraws the request.
 unsafe extern "C-unwind" fn expired() {
     // SAFETY: while MyProc is not null, it and `waitLock` point into mapped shared memory. pg_trigger_depth only reads
     // a variable.
@@ -71,7 +71,7 @@ unsafe extern "C-unwind" fn expired() {
         if pg_sys::MyProc.is_null()
             || pg_sys::QueryCancelPending != 0
             || unguarded::pg_trigger_depth(null_mut()).value() as i32
-                != DEPTH.load(Ordering::Relaxed)
+                != TRIGGER_DEPTH.load(Ordering::Relaxed)
         {
             return;
         }
@@ -80,14 +80,13 @@ unsafe extern "C-unwind" fn expired() {
             return;
         }
         let lock_type = addr_of!((*lock).tag.locktag_type).read_volatile();
-        if [
+        let transaction_waits = [
             LockTagType::LOCKTAG_TRANSACTION,
             LockTagType::LOCKTAG_SPECULATIVE_TOKEN,
             // When several backends wait for one row, the first holds the tuple lock and the others wait for that lock.
             LockTagType::LOCKTAG_TUPLE,
-        ]
-        .contains(&lock_type.into())
-        {
+        ];
+        if transaction_waits.contains(&lock_type.into()) {
             CANCEL_REQUESTED.store(true, Ordering::Relaxed);
             pg_sys::InterruptPending = 1;
             pg_sys::QueryCancelPending = 1;
@@ -101,6 +100,7 @@ struct TimerGuard {
 }
 
 impl TimerGuard {
+    /// Arms the timer to fire after `limit`. An enclosing guard's deadline is suspended until this guard is dropped.
     fn start(limit: Duration) -> Self {
         let microseconds = i64::try_from(limit.as_micros()).unwrap_or(i64::MAX);
         // SAFETY: the two functions only read the clock and the trigger depth, and raise no error.
@@ -138,11 +138,11 @@ impl Drop for TimerGuard {
 /// Stops the timer, and starts it again if there is a `deadline`.
 fn reset_timer(deadline: Option<Deadline>) {
     let timer = timer_id();
-    // SAFETY: the timer is registered. Neither function raises an error.
+    // SAFETY: the timer is registered. Neither function raises an error. `false` is `keep_indicator`.
     unsafe {
         unguarded::disable_timeout(timer, false);
         if let Some(Deadline { time, depth }) = deadline {
-            DEPTH.store(depth, Ordering::Relaxed);
+            TRIGGER_DEPTH.store(depth, Ordering::Relaxed);
             unguarded::enable_timeout_every(timer, time, REPEAT_INTERVAL_MS);
         }
     }
@@ -162,6 +162,7 @@ fn wait_with_limit(limit: Option<Duration>, wait: impl FnOnce()) -> Wait {
         wait();
         Ok(())
     };
+    // The timer's cancel becomes `Err(())`, and any other error is rethrown.
     match errors::map_pg_error(run_wait, |raised| timer.take_timeout(raised).then_some(())) {
         Ok(()) => Wait::Ended,
         Err(()) => Wait::TimedOut,

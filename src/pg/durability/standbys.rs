@@ -26,7 +26,8 @@ const STANDBYS_DEFINED: u8 = 1 << 1;
 /// shared memory.
 pub fn are_required() -> bool {
     // SAFETY: `WalSndCtl` lives as long as the server, and `sync_standbys_status` is the byte after its `lsn` array.
-    // Before PostgreSQL 15.13, 16.9 and 17.5 that byte is a bool, in which the bit `STANDBYS_DEFINED` is never set.
+    // Before PostgreSQL 15.13, 16.9 and 17.5 that byte is a bool, in which the bit `STANDBYS_DEFINED` is never set, so
+    // only `SyncRepConfig`, the session's parsed `synchronous_standby_names`, decides there.
     unsafe {
         let status = AtomicU8::from_ptr((&raw mut (*pg_sys::WalSndCtl).lsn).add(1).cast());
         pg_sys::max_wal_senders > 0
@@ -93,6 +94,7 @@ pub fn wait(confirmation: Confirmation, lsn: XLogRecPtr, limit: Option<Duration>
     true
 }
 
+/// Sleeps for `interval`. From a millisecond up, it waits on the latch, so that a cancel or a reload ends it early.
 fn sleep(interval: Duration) {
     // WaitLatch cannot sleep for less than a millisecond, which is longer than a round trip on a local network.
     if interval < Duration::from_millis(1) {

@@ -46,10 +46,10 @@ pub fn flush(lsn: XLogRecPtr) {
     unsafe { pg_sys::XLogFlush(lsn) };
 }
 
-/// Returns the WAL flush position as of the start of this call. A position on a page boundary can be inside a WAL
-/// record, because the WAL writer flushes whole pages. In that case the remaining WAL is flushed too, since a standby
-/// cannot apply a partial record.
-pub fn flush_partial_record() -> XLogRecPtr {
+/// Returns the current flush position, and makes sure that the standbys can reach it. The WAL writer flushes whole
+/// pages, so a position on a page boundary can be inside a WAL record. A standby cannot apply a partial record, so in
+/// that case the rest of the WAL is flushed too.
+pub fn position_for_standbys() -> XLogRecPtr {
     let position = flush_position();
     if position.is_multiple_of(PAGE_SIZE) {
         flush(insert_position());

@@ -65,7 +65,6 @@ unsafe fn move_callback_first() {
     }
 }
 
-/// The transaction callback that runs the check before COMMIT or PREPARE.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn precommit_callback(event: XactEvent::Type, _argument: *mut c_void) {
     allocator::with_spare_block(|| {
