@@ -109,7 +109,7 @@ pub unsafe fn walk(node: *mut pg_sys::Node, walker: Walker, context: *mut c_void
     }
 }
 
-/// Writes a no-op WAL record. It carries one byte because XLogInsert needs data.
+/// Writes a no-op WAL record, so that the commit has WAL to flush. It carries one byte because XLogInsert needs data.
 ///
 /// # Safety
 /// The server is not in recovery.
@@ -138,7 +138,7 @@ pub unsafe fn oldest_clog_xid() -> pg_sys::TransactionId {
     }
 }
 
-/// Whether a transaction has ended, without waiting for it.
+/// Whether a transaction has ended, without waiting for it. A transaction keeps its own ID locked until it ends.
 pub fn has_ended(transaction: pg_sys::TransactionId) -> bool {
     // SAFETY: takes and releases a share lock on the transaction ID, without waiting. `false` is `logLockFailure`.
     unsafe {
@@ -176,7 +176,7 @@ pub fn check_execute(function: pg_sys::Oid) {
 
 /// Whether this transaction holds a lock in exactly this mode.
 pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
-    // SAFETY: reads only this backend's local lock table.
+    // SAFETY: reads only this backend's local lock table. `false` is `orstronger`.
     unsafe {
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         return pg_sys::LockHeldByMe(tag, mode);
@@ -185,7 +185,6 @@ pub fn holds_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> bool {
     }
 }
 
-/// Whether a role has USAGE on a schema.
 pub fn may_use_schema(role: pg_sys::Oid, schema: pg_sys::Oid) -> bool {
     schema_usage_aclcheck(role, schema) == pg_sys::AclResult::ACLCHECK_OK
 }

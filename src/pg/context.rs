@@ -1,5 +1,5 @@
-//! Adds the identity that a caller passed to the CONTEXT of every error during the call, so that the caller can tell
-//! which row of a set-based statement has failed.
+//! Adds a call's scope, operation and request key to the CONTEXT of its errors, so that the caller can tell which
+//! row of a set-based statement has failed.
 
 use crate::limits::MAX_SHOWN_CHARACTERS;
 use crate::value::{write_uuid, Value};

@@ -105,7 +105,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         };
         // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
         let triggers = unsafe { deferrable_triggers(query) };
-        // In the state `Restricted`, continue even without triggers, to clear the outer statement's flag below.
+        // A statement without deferrable triggers needs no check. If it is nested in a restricted statement
+        // (`RunsAs::Restricted`), it still takes the path below, which lifts that restriction.
         if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
             return finish();
         }
@@ -122,11 +123,11 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         } else {
             context
         };
-        // The `roles` module has already set the flag if the caller has privileges that the owner lacks. That flag
-        // rejects every deferred trigger. It is not recorded as `Restricted`, so that no inner statement clears it.
+        // A flag that is still set was not set here. The `roles` module sets it if the caller has privileges that the
+        // owner lacks. It must then stay set in inner statements too, so it is not recorded as `Restricted`.
         let caller_outranks_owner = base_context & restricted_flag != 0;
-        let is_safe = triggers.iter().all(|trigger| trigger.has_search_path);
-        let (runs_as, new_context) = if is_safe || caller_outranks_owner {
+        let all_have_search_path = triggers.iter().all(|trigger| trigger.has_search_path);
+        let (runs_as, new_context) = if all_have_search_path || caller_outranks_owner {
             (RunsAs::Switched, base_context)
         } else {
             (RunsAs::Restricted(user), base_context | restricted_flag)
@@ -225,7 +226,7 @@ unsafe fn deferrable_triggers(query: *mut QueryDesc) -> Vec<DeferrableTrigger> {
 /// `query` is between ExecutorRun and ExecutorEnd, and `targets` contains its result relations.
 unsafe fn may_cascade(query: *mut QueryDesc, targets: &[*mut ResultRelInfo]) -> bool {
     // SAFETY: the caller guarantees that the executor state and the result relations of `query` are still valid.
-    let has_changed_key = |&target: &*mut ResultRelInfo| unsafe {
+    let may_update_referenced_key = |&target: &*mut ResultRelInfo| unsafe {
         let table = (*target).ri_RelationDesc;
         let updated = pg_sys::ExecGetUpdatedCols(target, (*query).estate);
         let trigdesc = (*table).trigdesc;
@@ -242,11 +243,9 @@ unsafe fn may_cascade(query: *mut QueryDesc, targets: &[*mut ResultRelInfo]) -> 
     let (operation, plan) = unsafe { ((*query).operation, &*(*query).plannedstmt) };
     // DELETE, MERGE and a data-modifying CTE may delete rows. Other statements cascade only by updating a key.
     let may_delete = !matches!(operation, CmdType::CMD_INSERT | CmdType::CMD_UPDATE);
-    may_delete || plan.hasModifyingCTE || targets.iter().any(has_changed_key)
+    may_delete || plan.hasModifyingCTE || targets.iter().any(may_update_referenced_key)
 }
 
-/// The triggers of a relation.
-///
 /// # Safety
 /// `trigdesc` is null or outlives the returned slice.
 unsafe fn triggers_of<'t>(trigdesc: *const pg_sys::TriggerDesc) -> &'t [Trigger] {
@@ -298,9 +297,9 @@ unsafe fn collect_deferrable(
 /// Whether a trigger is built in and calls no user-defined function. This is true for foreign keys, and for unique
 /// constraints whose index has no expression or predicate.
 fn is_harmless(trigger: &Trigger) -> bool {
-    trigger.tgfoid.to_u32() < pg_sys::FirstNormalObjectId
-        && !(trigger.tgfoid.to_u32() == pg_sys::F_UNIQUE_KEY_RECHECK
-            && has_expression_or_predicate(trigger.tgconstrindid))
+    let is_built_in = trigger.tgfoid.to_u32() < pg_sys::FirstNormalObjectId;
+    let is_unique_check = trigger.tgfoid.to_u32() == pg_sys::F_UNIQUE_KEY_RECHECK;
+    is_built_in && !(is_unique_check && has_expression_or_predicate(trigger.tgconstrindid))
 }
 
 fn has_expression_or_predicate(index: Oid) -> bool {

@@ -28,9 +28,9 @@ impl ErrorReport {
         }
     }
 
-    /// Reports `reason` as the constraint name and at the start of DETAIL. The wording "Reason: NAME." and the space
-    /// after it are frozen: released client packages parse them, because Citus and some drivers drop the constraint
-    /// name.
+    /// Sets the reason, a name by which clients recognize the error, as the constraint name. Citus and some drivers
+    /// drop that field, so the reason also starts DETAIL. Released client packages parse "Reason: NAME." and the space
+    /// after it, so that wording must not change.
     pub fn reason(mut self, reason: &'static str) -> Self {
         self.constraint = Some(reason);
         self.detail = Some(format!("Reason: {reason}."));
@@ -42,7 +42,6 @@ impl ErrorReport {
         self
     }
 
-    /// Appends a sentence to DETAIL.
     pub fn more_detail(mut self, sentence: &str) -> Self {
         let detail = self.detail.get_or_insert_default();
         if !detail.is_empty() {

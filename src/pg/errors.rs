@@ -11,7 +11,6 @@ use std::borrow::Cow;
 
 pub use crate::pg::error_report::ErrorReport;
 
-/// The error for a database whose encoding is not UTF8.
 pub fn unsupported_encoding() -> ErrorReport {
     ErrorReport::new(
         "0A000",
@@ -20,7 +19,6 @@ pub fn unsupported_encoding() -> ErrorReport {
     .hint("Create the database with ENCODING 'UTF8' TEMPLATE template0.")
 }
 
-/// Raises a report as a PostgreSQL error.
 pub fn raise(report: ErrorReport) -> ! {
     // SAFETY: a zeroed ErrorData is valid and has no optional fields set. Every string assigned below is
     // NUL-terminated, and ThrowErrorData copies the strings before raising the error.
@@ -48,30 +46,30 @@ pub fn warning(message: &str) {
     pgrx::warning!("{message}");
 }
 
-/// Sends the client a WARNING with a detail and a hint. "advise" is the function name in the message's LOCATION.
+/// Sends the client a WARNING with a detail and a hint.
 pub fn warning_with_hint(message: &str, detail: &str, hint: &str) {
     pg_sys::panic::ErrorReport::new(
         PgSqlErrorCode::ERRCODE_WARNING,
         message.to_owned(),
-        "advise",
+        "advise", // The function name that the message's LOCATION field shows.
     )
     .set_detail(detail)
     .set_hint(hint)
     .report(PgLogLevel::WARNING);
 }
 
-/// Encodes a SQLSTATE as an integer with six bits per character, like `MAKE_SQLSTATE`.
+/// Encodes a SQLSTATE as an integer, like `MAKE_SQLSTATE`: six bits per character, the first in the lowest bits.
 fn encode_sqlstate(sqlstate: &str) -> c_int {
     sqlstate.bytes().rev().fold(0, |packed, c| {
-        (packed << 6) | (c_int::from(c) - c_int::from(b'0')) & 0x3F
+        let six_bits = (c_int::from(c) - c_int::from(b'0')) & 0x3F;
+        (packed << 6) | six_bits
     })
 }
 
 /// The reverse of [`encode_sqlstate`].
 fn decode_sqlstate(packed: c_int) -> String {
-    (0..5)
-        .map(|n| (((packed >> (6 * n)) & 0x3F) as u8 + b'0') as char)
-        .collect()
+    let six_bits = |position: u32| ((packed >> (6 * position)) & 0x3F) as u8;
+    (0..5).map(|n| char::from(b'0' + six_bits(n))).collect()
 }
 
 /// Copies a text into the current memory context as a C string. `None` becomes a null pointer.
@@ -144,7 +142,6 @@ impl RaisedError {
         is_match.then(|| self.field(data.constraint_name)).flatten()
     }
 
-    /// Rethrows the error with all its fields.
     pub fn rethrow(self) -> ! {
         // SAFETY: ReThrowError copies the error onto the error stack and unwinds.
         unsafe { pg_sys::ReThrowError(self.0) };

@@ -43,8 +43,6 @@ pub struct Memory<'a> {
 }
 
 impl<'a> Memory<'a> {
-    /// The current memory context.
-    ///
     /// # Safety
     /// The context outlives `'a`.
     pub unsafe fn current() -> Self {

@@ -40,8 +40,8 @@ impl<'a> PlannedCall<'a> {
         unsafe { syscache::copy_cstring(pg_sys::get_func_name(self.expression.funcid)) }
     }
 
-    /// Whether READ COMMITTED can evaluate the call a second time, to recheck a row that another transaction has
-    /// changed. Only the call's own query level is examined, because a support function sees nothing else reliably.
+    /// Whether READ COMMITTED can evaluate the call again, to recheck a concurrently changed row (EvalPlanQual). Only
+    /// the call's own query level is examined, because a support function sees nothing else reliably.
     pub fn may_be_rechecked(&self) -> bool {
         // SAFETY: `parse` is null or the query that is being planned.
         let Some(query) = self.root.and_then(|root| unsafe { root.parse.as_ref() }) else {

@@ -54,12 +54,12 @@ fn set(name: &CStr, value: &CStr, action: pg_sys::GucAction::Type) {
 /// written by another role therefore cannot change the caller's session. After an error, the abort restores the
 /// parameters.
 pub fn with<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
-    with_nest_level(settings, false, f)
+    with_nest_level(settings, /* keep_sets */ false, f)
 }
 
 /// Like [`with`], but a SET inside `f` persists, as in a function with a SET clause.
 pub fn with_set_clause<T>(settings: &[(&CStr, &CStr)], f: impl FnOnce() -> T) -> T {
-    with_nest_level(settings, true, f)
+    with_nest_level(settings, /* keep_sets */ true, f)
 }
 
 /// Runs `f` in a new GUC nest level with `settings` applied. With `keep_sets`, a SET inside `f` persists.
@@ -70,7 +70,7 @@ fn with_nest_level<T>(settings: &[(&CStr, &CStr)], keep_sets: bool, f: impl FnOn
         set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     }
     let result = f();
-    // SAFETY: ends the nest level begun above.
+    // SAFETY: ends the nest level begun above. `keep_sets` is `isCommit`: if false, every change is undone.
     unsafe { pg_sys::AtEOXact_GUC(keep_sets, level) };
     result
 }

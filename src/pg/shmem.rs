@@ -1,4 +1,4 @@
-//! An array of atomic words in shared memory. It is zeroed at every server start, including crash recovery.
+//! The call counters' array of atomic words in shared memory. It is zeroed at every server start, also after a crash.
 
 mod segment;
 

@@ -27,6 +27,7 @@ macro_rules! sql_functions {
             extern "C-unwind" fn sql_function(
                 fcinfo: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {
+                // The guard needs memory to copy an error, so allocate the spare block before entering it.
                 // SAFETY: the server calls this function, which has no guard and owns nothing that needs dropping.
                 unsafe { $crate::pg::memory::allocator::require_spare_block() };
                 sql_function_guarded(fcinfo)

@@ -34,8 +34,8 @@ thread_local! {
     static COMMIT_STATE: Cell<CommitState> = const { Cell::new(CommitState::Unaffected) };
 }
 
-/// Records that the transaction may have written to a shard on another node. The closure `insert` chooses the target of
-/// the zero-row insert with which [`require_atomic_commit`] forces two-phase commit.
+/// Records that the transaction may have written to a shard on another node. For the transaction's first shard write,
+/// calls `insert` for the target of the zero-row insert with which [`require_atomic_commit`] forces two-phase commit.
 pub fn note_remote_write(insert: impl FnOnce() -> EmptyInsert) {
     COMMIT_STATE.set(match COMMIT_STATE.take() {
         CommitState::Unaffected => CommitState::MayBeOnePhase(insert()),
@@ -53,7 +53,8 @@ pub fn clear_writes() {
     COMMIT_STATE.take();
 }
 
-/// Forces two-phase commit if the transaction has written on another node and has an ID, and so may have written here.
+/// Forces two-phase commit if the transaction may have written both on another node and on this one. A transaction
+/// without an ID has written nothing here, so it needs none.
 ///
 /// Must run before Citus's pre-commit callback. Calling it from this library's callback ensures that order, because
 /// callbacks run in reverse order of registration and Citus is always loaded first.

@@ -100,7 +100,7 @@ pub fn node_holding_key<'a>(
     // Asks the node whose ID replaces `{node}`. There, the SQL function `idempotency_look` reports the transaction that
     // is writing the key. Returns the node's ID if there is one, the negated ID if the node failed, and otherwise no
     // row. `idempotency_look` can call this function in turn, so the query does nothing in such a remote session.
-    let query =
+    let template =
         "SELECT CASE WHEN r.success THEN n.nodeid ELSE -n.nodeid END::int8
            FROM pg_dist_node AS n,
                 master_run_on_worker(ARRAY[n.nodename], ARRAY[n.nodeport],
@@ -108,14 +108,14 @@ pub fn node_holding_key<'a>(
                                  $1, $2, $3, $4)], false) AS r
           WHERE NOT starts_with(current_setting('application_name'), 'citus_run_command')
             AND n.nodeid = {node} AND (r.result <> '' OR NOT r.success)";
-    // The shard ID 0 stands for all shards.
+    // The other primary nodes that store the shard. The shard ID 0 stands for all shards.
     let nodes = select_bigints(&format!(
         "SELECT DISTINCT nodeid::int8
            FROM pg_dist_shard JOIN pg_dist_placement USING (shardid) JOIN pg_dist_node USING (groupid)
           WHERE logicalrelid::oid = '{}' AND {} IN (0, shardid) AND noderole = 'primary' AND groupid <> {}",
         table.to_u32(), shard.unwrap_or(0), local_group()), &[]);
     nodes.into_iter().find_map(|node| {
-        let query = query.replace("{node}", &node.to_string());
+        let query = template.replace("{node}", &node.to_string());
         match select_bigints(&query, &[schema, key[0], key[1], key[2]]).pop() {
             Some(id) if id < 0 => errors::raise(
                 ErrorReport::new("08006", format!("could not ask Citus node {node} whether the key is held"))
@@ -150,8 +150,8 @@ fn select_bigints(query: &str, arguments: &[Text<'_>]) -> Vec<i64> {
             types.as_mut_ptr(),
             datums.as_mut_ptr(),
             core::ptr::null(),
-            true,
-            0,
+            true, // read_only, so that SPI uses the snapshot above
+            0,    // no row limit
         );
         pg_sys::PopActiveSnapshot();
         let rows = &*pg_sys::SPI_tuptable;

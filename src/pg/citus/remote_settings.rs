@@ -39,25 +39,25 @@ pub fn limit_remote_waits<T, E>(
     let mut timeout = limit
         .as_millis()
         .clamp(MIN_LOCK_TIMEOUT_MS, i32::MAX as u128) as i32;
-    let mut previous = "DEFAULT".to_owned();
+    let mut value_to_restore = "DEFAULT".to_owned();
     // SAFETY: reads a backend-local variable.
     let session_timeout = unsafe { pg_sys::LockTimeout };
     if session_timeout > 0 {
         timeout = timeout.min(session_timeout);
-        previous = session_timeout.to_string();
+        value_to_restore = session_timeout.to_string();
     }
     // If the session's `lock_timeout` is shorter than `limit`, it expires first. Its error is then raised unchanged
     // instead of as `timed_out()`, as it would be without Citus.
-    let is_our_limit = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
+    let limit_expires_first = session_timeout <= 0 || limit.as_millis() <= session_timeout as u128;
     // `timed_out` increments a counter in shared memory. Attaching to that memory starts a subtransaction, which is
     // fatal after a remote statement has failed, so attach before running `f`. If attaching fails, a remote timeout is
     // raised unchanged instead of as `timed_out()`.
-    let may_translate = is_our_limit && shmem::words().is_ok();
+    let may_translate = limit_expires_first && shmem::words().is_ok();
     set_remotely("lock_timeout", &timeout.to_string());
     let result = errors::map_pg_error(f, |error| {
         (may_translate && is_remote_timeout(error)).then(&timed_out)
     })?;
-    set_remotely("lock_timeout", &previous);
+    set_remotely("lock_timeout", &value_to_restore);
     Ok(result)
 }
 
@@ -88,7 +88,8 @@ fn set_remotely(name: &str, value: &str) {
 }
 
 /// Runs `f` with settings under which other nodes read timestamps correctly. Citus sends timestamps as text, in the
-/// session's `DateStyle` and `TimeZone`. An ordinary time zone is kept, because triggers may depend on it.
+/// session's `DateStyle` and `TimeZone`. The style is set to ISO. The time zone is set to UTC only if the server cannot
+/// read its offset, because triggers may depend on the time zone.
 pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
     let iso = (c"DateStyle", c"ISO");
     // SAFETY: reads a backend-local variable.
@@ -105,7 +106,7 @@ pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
 /// Whether the session's time zone is 16 hours or more from UTC, in summer or in winter. The server prints such an
 /// offset, but rejects or misreads it as input.
 fn has_unreadable_offset() -> bool {
-    // Only a POSIX specification can have such an offset, and its rules are the same in every year.
+    // Any date will do: only a POSIX time zone can have such an offset, and its rules are the same in every year.
     const ANY_TIME: pg_sys::pg_time_t = 1_800_000_000;
     // The UTC offsets in seconds, before and after the next daylight saving transition. The other outputs are unused.
     let (mut offset_before, mut offset_after) = (0, 0);

@@ -13,7 +13,7 @@ unsafe extern "C-unwind" {
     fn __real_CopyErrorData() -> *mut ErrorData;
 }
 
-/// Copies the current error, or ends the session with FATAL 53200.
+/// Replaces `CopyErrorData`. Copies the current error, or ends the session with FATAL 53200 if memory runs out.
 #[no_mangle]
 unsafe extern "C-unwind" fn __wrap_CopyErrorData() -> *mut ErrorData {
     allocator::free_spare_block_if_needed();

@@ -9,7 +9,6 @@ use pgrx::pg_sys;
 /// The number of 64-bit words in the array, which takes 384 KiB.
 const WORD_COUNT: usize = 48 * 1024;
 
-/// The contents of the segment.
 pub type Words = [AtomicU64; WORD_COUNT];
 
 /// The name of the shared memory segment. Change the name whenever the segment's layout changes, because sessions that
