@@ -61,8 +61,11 @@ impl CallerGrants {
         } else {
             let all = all_grants(installation, memory, table)?;
             // Group consecutive grants to the same role, so that each group needs only one membership check.
-            let by_role = all.grants.chunk_by(|(a, _), (b, _)| a == b);
-            let applicable = by_role.filter(|grants| roles::has_privileges_of(user, grants[0].0));
+            let by_role = all.grants.chunk_by(|(role, _), (next, _)| role == next);
+            let applicable = by_role.filter(|group| {
+                let (role, _) = group[0];
+                roles::has_privileges_of(user, role)
+            });
             allocator::collect(applicable.flatten().map(|(_, grant)| grant.clone()))
         };
         let caller = Rc::new(CallerGrants {
@@ -105,6 +108,7 @@ fn all_grants(
         let [Value::Bigint(role), Value::Text(access), scope, setting] = row[..] else {
             return None;
         };
+        // A row names all scopes (`*`), one scope, or a configuration parameter whose value is the scope.
         let scopes = match (scope, setting) {
             (Value::Text(scope), _) if scope.bytes() == b"*" => Scopes::All,
             (Value::Text(scope), _) => Scopes::One(scope.bytes().into()),

@@ -18,8 +18,8 @@ impl<'a> Store<'a> {
         Ok(probe::holder(relation.oid, layout.key, key.values()))
     }
 
-    /// Like `probe_holder`, but also probes this node's Citus shards. If the transaction found has inserted the record,
-    /// also returns the record's creation time.
+    /// Like `probe_holder`, but first probes this node's Citus shards, which store a distributed table's rows. If the
+    /// transaction found has inserted the record, also returns the record's creation time.
     pub fn holder_and_created_at(&self, identity: Identity<'a>) -> Result<(Holder, Option<i64>)> {
         let layout = layout::lookup(identity.table());
         let relation = self.installation.record_table(layout.table)?;
@@ -53,7 +53,7 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Waits for the transaction in `holder`, if it names one. Counts the wait, but not a timeout.
+    /// Waits until the deadline for the transaction in `holder`, if any. Counts the wait; the caller counts a timeout.
     pub(super) fn wait_for(
         &self,
         holder: Holder,

@@ -84,21 +84,21 @@ fn insert_transaction_ids(installation: &Installation, is_prepared: bool, earlie
             Value::Timestamp(transaction::clock())
         };
         let columns = LateColumns::lookup(table.oid);
-        // `statement` is `None` for version 0.1.0, whose table has no ID ranges and needs `Action::InsertLate`.
+        // Store the IDs as a range. Version 0.1.0 has no ranges, and needs `Action::InsertLate`: one row per ID.
         let generate = || late::insert(&installation.schema, columns.has_periods);
-        let statement = columns.has_ranges.then(generate);
+        let range_insert = columns.has_ranges.then(generate);
         let arguments = [
             Value::Text(memory.text(&ids)),
             seen_at,
             Value::Timestamp(earliest_time),
         ];
+        let parameter_count = if range_insert.is_some() { 3 } else { 2 };
         let run = StatementRun {
-            // `Action::InsertLate` has no third parameter.
-            arguments: &arguments[..if statement.is_some() { 3 } else { 2 }],
+            arguments: &arguments[..parameter_count],
             result_types: &[],
             table: installation.named_table(table),
         };
-        let plan = |connection: &_| match &statement {
+        let plan = |connection: &_| match &range_insert {
             Some(statement) => plans::lookup_generated(connection, installation, statement),
             None => plans::lookup(connection, installation, Action::InsertLate, RunAs::Owner),
         };

@@ -49,11 +49,11 @@ pub fn lookup(
     get_or_prepare(installation, StatementKey::Action(action, run_as), || {
         let mut statement = statements::build(action, &installation.schema);
         if run_as == RunAs::OwnerWithoutXmin {
-            let unknown = format!("{UNKNOWN_XMIN}::pg_catalog.int8");
-            statement.text = statement.text.replacen(statements::XMIN, &unknown, 1);
+            let placeholder = format!("{UNKNOWN_XMIN}::pg_catalog.int8");
+            statement.text = statement.text.replacen(statements::XMIN, &placeholder, 1);
         }
         match action {
-            // Citus needs the parameter values to plan these, so they must not be forced to use a generic plan.
+            // Citus needs the parameter values to plan these two, and `prepare_by_index` would force a generic plan.
             Action::ReserveMessages | Action::Attempt(AttemptAction::ListStaleOnShards) => {
                 connection.prepare(&statement.text, &statement.parameters)
             }

@@ -7,6 +7,7 @@ use crate::record::{self, AttemptDetails, AttemptRecord, HistoryEntry, Record};
 use crate::store::{Author, Store};
 use crate::value::{Row, Value};
 
+/// Decodes a row that has the table's lookup columns. Fails if it is not a valid record.
 pub fn read<'a>(table: RecordTable, row: &[Value<'a>]) -> Result<Record<'a>> {
     record::read(table, row).ok_or(Error::InvalidRecord)
 }
@@ -38,7 +39,7 @@ impl<'a> Store<'a> {
                 roles::names_of_callers(),
                 setting::value(c"application_name"),
             ),
-            Author::Unknown => Default::default(),
+            Author::Unknown => ([Vec::new(), Vec::new()], None),
         };
         [
             Value::Text(entry.event.name()),

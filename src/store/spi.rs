@@ -48,7 +48,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Runs a statement that changes a record table. Notes the write, so that the purge learns of a delayed commit.
+    /// Runs a statement that changes a record table. Notes the write, so that retention can count from a late commit.
     fn write_records(
         &self,
         action: Action,
@@ -205,8 +205,8 @@ impl<'a> Store<'a> {
             }
             None => insert(),
         };
-        // Without a deadline, the INSERT can wait for a concurrent insert without reporting it. So probe first to count
-        // that wait in the metrics, unless the last lookup found no index entry for the key.
+        // Without a deadline, the INSERT may wait for a concurrent insert, but does not report that. To count the wait
+        // in the metrics, probe first. Skip the probe if the last lookup found no index entry, as a wait is unlikely.
         if !new.deadline.is_finite() && !self.was_absent.take() {
             self.count_wait_if_held(new.identity)?;
         }
@@ -274,7 +274,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Returns the new balance, or `None` if the account is not visible or its balance is insufficient.
+    /// Debits or credits an account. Returns the new balance, or `None` if no row is visible or funds are insufficient.
     pub(super) fn update_balance_by_sql(
         &self,
         account_id: i64,

@@ -21,8 +21,7 @@ use crate::store::statements::{quoted, Action, AttemptAction, PurgeAction, State
 use crate::store::{plans, Store};
 use crate::value::{ColumnType, Value};
 
-/// The SQL call that blocks moves of a shard, with the same metadata lock that Citus takes for a write. Mode 5 is
-/// `ShareLock`.
+/// The SQL call that blocks moves of a shard. It takes the same metadata lock as a Citus write; mode 5 is `ShareLock`.
 const LOCK: &str = "pg_catalog.lock_shard_metadata(5, ARRAY[shardid])";
 
 impl<'a> Store<'a> {
@@ -45,8 +44,8 @@ impl<'a> Store<'a> {
                     AttemptAction::Find | AttemptAction::History | AttemptAction::ListStaleOnShards
                 )
         );
-        // `shard` is the one shard that was locked, if any. The first three arms are statements that span shards, so
-        // their arguments are not a key. Passing no arguments to `lock_shard` locks all shards.
+        // The first three arms are statements that span shards, so their arguments are not a key. `shard` is the ID of
+        // the statement's only shard, if `lock_shard` has determined it. Given no key, that locks all shards.
         let shard = match action {
             Action::Purge(PurgeAction::PurgeShards | PurgeAction::PurgeUnfinished) => {
                 self.lock_for_purge(arguments)?;
@@ -78,10 +77,10 @@ impl<'a> Store<'a> {
     /// shards directly instead of through [`Store`], so `on_shards` does not lock them.
     pub fn prepare_import(&self, identity: Identity<'a>) -> Result<()> {
         let table = self.installation.record_table(identity.table())?;
-        // Without a key, `lock_shard` locks all shards. With the key, it also checks the connection to its shard. An
-        // import writes, so `is_read` is false.
-        self.lock_shard(table, &[], false)?;
-        self.lock_shard(table, identity.key().values(), false)
+        // The first call has no key, and so locks all shards. The second checks the connection to the key's shard.
+        let is_read = false;
+        self.lock_shard(table, &[], is_read)?;
+        self.lock_shard(table, identity.key().values(), is_read)
             .map(drop)
     }
 
@@ -106,7 +105,7 @@ impl<'a> Store<'a> {
         }))
     }
 
-    /// Whether the table is distributed by a key column. A table without key columns is only ever replicated.
+    /// Whether Citus distributes the table, and it is one that can be sharded. The other tables are only replicated.
     fn has_shards(&self, table: TableRef) -> bool {
         self.installation.is_distributed(table) && !key_columns(table).is_empty()
     }
@@ -158,12 +157,13 @@ impl<'a> Store<'a> {
         Ok(Some(shard))
     }
 
-    /// Locks all shards (`&[]`) of the table to purge, if it is distributed. The first of `arguments` is its OID.
+    /// Locks all shards of the table to purge against moves, if it is distributed. The first of `arguments` is its OID.
     fn lock_for_purge(&self, arguments: &[Value<'a>]) -> Result<()> {
         let mut tables = self.installation.distributed_tables();
-        let is_purged = |&table: &TableRef| arguments.first() == Some(&table_argument(table).0);
-        match tables.find(is_purged) {
-            Some(table) => self.lock_shard(table, &[], false).map(drop),
+        let is_target = |&table: &TableRef| arguments.first() == Some(&table_argument(table).0);
+        let (no_key, is_read) = (&[], false);
+        match tables.find(is_target) {
+            Some(table) => self.lock_shard(table, no_key, is_read).map(drop),
             None => Ok(()),
         }
     }
@@ -177,11 +177,13 @@ impl<'a> Store<'a> {
                 (Some(&("scope" | "subscriber")), &[scope, ..]) => scope,
                 _ => continue,
             };
-            self.lock_shard(table, &[key], false)?;
+            let is_read = false;
+            self.lock_shard(table, &[key], is_read)?;
         }
         Ok(())
     }
 
+    /// Blocks moves of all shards of the table. Locks them in ID order, to avoid deadlocks.
     fn lock_all_shards(&self, table: TableRef) -> Result<()> {
         let text = format!(
             "SELECT FROM (SELECT shardid FROM pg_catalog.pg_dist_shard

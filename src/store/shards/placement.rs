@@ -1,5 +1,4 @@
-//! Finds the value of the distribution column in a statement's arguments, and caches shard metadata until a shard
-//! moves.
+//! Finds the distribution column's value in a statement's arguments, and caches shard metadata until a shard moves.
 
 use crate::pg::{citus, extension, roles};
 use crate::store::installation::TableRef;
@@ -101,8 +100,7 @@ pub struct ShardKey<'a> {
 }
 
 impl<'a> ShardKey<'a> {
-    /// Extracts the distribution value from a statement's arguments. Returns `None` if they do not identify a single
-    /// shard.
+    /// Extracts the distribution value from a statement's arguments, or returns `None` if they name no single shard.
     pub fn from_arguments(table: TableRef, arguments: &[Value<'a>]) -> Option<Self> {
         let position = distribution_column(table)?;
         let value = *arguments.get(position)?;

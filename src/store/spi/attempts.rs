@@ -22,6 +22,7 @@ type StatementRunner<'a> =
     fn(&Store<'a>, TableRef, AttemptAction, &[Value<'a>], &[ColumnType]) -> Result<Vec<Row<'a>>>;
 
 impl<'a> Store<'a> {
+    /// The layout of `idempotency_record`, the only table that stores attempts.
     fn layout() -> &'static Layout {
         layout::lookup(RecordTable::Requests)
     }
@@ -157,7 +158,7 @@ impl<'a> Store<'a> {
     }
 
     /// Locks and returns up to `query.max_rows` pending attempts that have no valid lease: first the expired ones,
-    /// oldest first, and then the released ones, which have no worker. Skips rows that another transaction has locked.
+    /// oldest first, and then those that their worker has released. Skips rows that another transaction has locked.
     ///
     /// Lists the candidates first and locks them by key, because Citus cannot lock rows on several shards in one
     /// statement.
@@ -262,7 +263,8 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Reads the provider secret. If it is missing, inserts it and reads again. Fails with 40001 if that finds none.
+    /// Reads the HMAC secret for provider keys. If it is missing, inserts it and reads again. Fails with 40001 if it is
+    /// still missing.
     pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let table = self.installation().secret_table()?;
         for _ in 0..2 {

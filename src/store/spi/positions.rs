@@ -39,8 +39,7 @@ impl<'a> Store<'a> {
         Ok(wait)
     }
 
-    /// Advances the position to the end of `accepted`. Returns false if the stored position is already at or above the
-    /// start of that range.
+    /// Advances the position to the end of `accepted`. Returns false if it has already reached that range's start.
     pub fn advance(
         &self,
         stream: Stream<'a>,

@@ -12,7 +12,7 @@ use crate::store::statements::{quoted, Statement};
 use crate::value::ColumnType::{Text, Timestamp};
 use pgrx::pg_sys::Oid;
 
-/// The period of row `l`, which has no end until a prepared transaction is seen to be committed.
+/// The time from the start to the commit of row `l`. It has no end until a prepared transaction is seen committed.
 const PERIOD: &str = "tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)";
 const FIRST_ID: &str = "l.transaction_id::text::int8";
 const SEEN_AT: &str = "max(COALESCE(l.seen_at, 'infinity'))";
@@ -46,9 +46,9 @@ impl LateColumns {
         )
     }
 
-    /// Returns two SQL fragments for a purge. The first has the CTEs that find the late transactions that may have
-    /// written the rows of the CTE `candidate`. The second is the latest commit time among those that may have written
-    /// its row `c`, which is NULL or before `c.stored_at` if there is none. `schema` is already quoted.
+    /// Returns two fragments of `purge_step.sql`. The first has the CTEs that find the late transactions that may have
+    /// written the records in its CTE `candidate`. The second is the latest commit time among those that may have
+    /// written candidate `c`, or NULL or a time before `c.stored_at` if there is none. `schema` is already quoted.
     pub fn commit_time_lookup(self, schema: &str) -> (String, String) {
         let late = format!("{schema}.{LATE} AS l");
         let has_id = self.range_matches("@> c.id");
@@ -107,10 +107,12 @@ impl LateColumns {
     /// satisfies `test`, an operator with its right operand. `ignores_range`, which exists only with `has_periods`,
     /// marks a row that must be matched by time instead. The condition is false if the table stores no ranges.
     fn range_matches(self, test: &str) -> String {
-        let is_usable = match (self.has_ranges, self.has_periods) {
-            (_, true) => "l.last_transaction_id IS NOT NULL AND l.ignores_range IS NOT TRUE",
-            (true, _) => "l.last_transaction_id IS NOT NULL",
-            _ => "false",
+        let is_usable = if self.has_periods {
+            "l.last_transaction_id IS NOT NULL AND l.ignores_range IS NOT TRUE"
+        } else if self.has_ranges {
+            "l.last_transaction_id IS NOT NULL"
+        } else {
+            "false"
         };
         format!("{is_usable} AND {} {test}", self.id_range())
     }

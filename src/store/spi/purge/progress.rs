@@ -27,11 +27,11 @@ impl Progress {
         if self.next_block >= self.blocks_total {
             self.next_block = 0;
         }
-        let end = self.next_block + self.blocks_total - self.blocks_passed;
-        [self.next_block, end.min(self.blocks_total)]
+        let round_end = self.next_block + self.blocks_total - self.blocks_passed;
+        [self.next_block, round_end.min(self.blocks_total)]
     }
 
-    /// Whether the round has not yet passed any record.
+    /// Whether the round's scan of this table has not advanced yet.
     pub fn is_at_start(&self) -> bool {
         self.blocks_passed == 0 && self.next_item == 0
     }
@@ -51,7 +51,7 @@ impl Progress {
         self.records_purged += batch.purged;
     }
 
-    /// Ends the round without reading the remaining blocks.
+    /// Ends the round without reading the remaining blocks: it is over once `blocks_passed` equals `blocks_total`.
     pub fn finish(&mut self) {
         self.blocks_total = self.blocks_passed;
     }
