@@ -30,7 +30,8 @@ pub struct AccessPath {
     pub obstacle: Option<String>,
 }
 
-/// The access paths of `account` and the record tables. A session's obstacle takes precedence over a table's.
+/// Returns the access paths of `account` and the record tables. If both the session and a table's definition rule out
+/// direct access, the session's reason is reported.
 pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let installation = store.installation();
     let states = TableStates::lookup(installation);
@@ -40,7 +41,7 @@ pub fn for_all_tables(store: &Store<'_>) -> Result<Vec<AccessPath>> {
     let path = |table, state: &TableState, record_table: RecordTable| {
         let references_account = layout::lookup(record_table).references_account();
         let table_obstacle = match state {
-            TableState::AsInstalled(_) => None,
+            TableState::Original(_) => None,
             TableState::Extended(change) | TableState::Altered(change) => Some(change.clone()),
         };
         let row_security = row_security.filter(|_| references_account);
@@ -76,8 +77,8 @@ pub fn changes(store: &Store<'_>) -> Result<Vec<(&'static str, String)>> {
     ] {
         tables.push((relation, None, layout::auxiliary_objects(table)));
     }
-    let table_changes = |(relation, foreign_key, installed): &(TableRef, _, Vec<_>)| {
-        let changes = eligibility::changes(*relation, *foreign_key, installed);
+    let table_changes = |(relation, foreign_key, original): &(TableRef, _, Vec<_>)| {
+        let changes = eligibility::changes(*relation, *foreign_key, original);
         let name = relation.name;
         changes.into_iter().map(move |change| (name, change))
     };

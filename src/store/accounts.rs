@@ -37,14 +37,14 @@ impl Store<'_> {
     /// Reads the balance for [`Store::predict_balance`] if the call uses SQL or runs above READ COMMITTED. Returns
     /// `None` if the account is missing. Also returns `None` if `table` or `account` was altered, because an added
     /// trigger, constraint or index would see the predicted response, which can be wrong. Even a call that uses SQL may
-    /// read directly here, because its final response comes from the UPDATE.
+    /// bypass it for this read, because the UPDATE later determines the actual balance.
     fn balance_for_prediction(&self, table: RecordTable, account_id: i64) -> Result<Option<i64>> {
         let installation = self.installation();
         let account = installation.account()?.oid;
         // Lock order: the record table, then `account`.
         locks::lock_for_writing(installation.record_table(table)?.oid);
         locks::lock_for_reading(account);
-        if !installation.is_current() || !self.heap.are_as_installed(table)? {
+        if !installation.is_current() || !self.heap.has_original_definitions(table)? {
             return Ok(None);
         }
         match self.heap.peek_balance(account_id)? {
@@ -90,8 +90,7 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// Builds the error for an account that does not exist or that row security hides.
-    /// It imitates a foreign key violation.
+    /// Builds the error for an account that does not exist or that row security hides, as a foreign key violation.
     pub fn account_not_found(&self, table: RecordTable, account_id: i64) -> Error {
         let layout = layout::lookup(table);
         let (table, constraint) = (layout.name, layout.foreign_key.unwrap_or_default());
@@ -109,9 +108,10 @@ impl Store<'_> {
 
     /// Whether row security on `account` applies to the caller.
     pub fn row_security_applies(&self) -> bool {
-        // Direct access to `account` proves that it has no row security, so READ COMMITTED skips the lookup. Other
-        // levels must match SQL even if row security is enabled later in the call, so they cache the result now.
-        let skips_lookup = transaction::is_read_committed() && self.heap.accesses_account();
+        // Direct access implies that `account` has no row security, so READ COMMITTED needs no catalog lookup. Other
+        // levels call `has_row_security` now, as with SQL, so that its cached result ignores later DDL in the call.
+        let skips_lookup =
+            transaction::is_read_committed() && self.heap.accesses_account_directly();
         !skips_lookup && self.has_row_security()
     }
 }

@@ -23,8 +23,8 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
         (POSITIONS.name, layout::auxiliary_objects(&POSITIONS)),
     ];
     let mut tables = others.into_iter().chain(records);
-    let added = tables.find_map(|(table, installed)| {
-        let is_added = |name: &String| installed.iter().all(|object| object.name != *name);
+    let added = tables.find_map(|(table, original)| {
+        let is_added = |name: &String| original.iter().all(|object| object.name != *name);
         let columns = extension::column_names(find_table(table)?);
         Some((table, columns.into_iter().find(is_added)?))
     });

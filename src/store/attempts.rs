@@ -11,7 +11,7 @@ use crate::store::{access_path, Deadline, NewRecord, Store, Wait};
 #[derive(Clone, Copy)]
 pub enum Author {
     Caller,
-    /// The entry has empty role names and no application name.
+    /// For an entry that is added after its event. It has empty role names and no application name.
     Unknown,
 }
 
@@ -29,7 +29,8 @@ impl<'a> Store<'a> {
     /// Whether another transaction is inserting or changing the record that [`Store::find_attempt`] has just looked up.
     /// Skips the probe if that lookup saw no sign of a writer: this call's write still detects a later change.
     pub fn is_being_changed(&self, identity: Identity<'a>) -> Result<bool> {
-        Ok(!self.heap.take_uncontended() && self.probe_holder(identity)?.transaction().is_some())
+        let saw_no_writer = self.heap.take_uncontended();
+        Ok(!saw_no_writer && self.probe_holder(identity)?.transaction().is_some())
     }
 
     /// Waits for a transaction that is inserting or changing the record. Leaves it to the caller to count a timeout.
@@ -103,8 +104,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Returns the secret from which provider keys are derived, and creates it at first use. The secret is not cached:
-    /// deleting its row sends no cache invalidation, yet must take effect immediately.
+    /// Returns the HMAC secret from which the idempotency keys for external providers are derived, and creates it at
+    /// first use. It is not cached: deleting its row sends no cache invalidation, yet must take effect immediately.
     pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
         match self.heap.secret()? {
             Direct::Done(secret) => Ok(secret),

@@ -75,7 +75,6 @@ impl ExtensionTable {
     }
 }
 
-/// The name, OID and owner of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableRef {
     pub name: &'static str,
@@ -83,7 +82,6 @@ pub struct TableRef {
     pub owner: Oid,
 }
 
-/// The result of looking up a table by name.
 #[derive(Clone, Copy, Debug)]
 enum TableLookup {
     Table(TableRef),
@@ -150,7 +148,7 @@ impl Installation {
         let epoch = extension::epoch();
         let schema = extension::schema_name(namespace)
             .ok_or_else(|| Error::no_table(ACCOUNT, "").in_table("", ACCOUNT))?;
-        // The tables' OIDs are not known yet. Watching the invalid OID makes any relation's invalidation count.
+        // The OIDs are not known yet, so watch every relation during the lookup. The invalid OID stands for all.
         extension::watch_tables(vec![Oid::INVALID]);
         let tables = TABLES.map(|member| lookup_member(member, namespace, extension));
         let oids = tables.iter().map(|found| match found {
@@ -192,8 +190,7 @@ impl Installation {
         self.epoch
     }
 
-    /// Whether this lookup result is still valid: no cache invalidation for the extension's tables or grants has
-    /// arrived since.
+    /// Whether no cache invalidation for the extension's tables or grants has arrived since this lookup.
     pub fn is_current(&self) -> bool {
         self.epoch == extension::epoch()
     }
@@ -224,16 +221,16 @@ impl Installation {
     }
 
     pub fn history(&self) -> Result<TableRef> {
-        self.shared_table(ExtensionTable::History)
+        self.cluster_wide_table(ExtensionTable::History)
     }
 
-    /// The table of the secret from which provider keys are derived.
+    /// The table of the HMAC secret, from which the idempotency keys for external providers are derived.
     pub fn secret_table(&self) -> Result<TableRef> {
-        self.shared_table(ExtensionTable::Secret)
+        self.cluster_wide_table(ExtensionTable::Secret)
     }
 
     pub fn positions(&self) -> Result<TableRef> {
-        self.shared_table(ExtensionTable::Positions)
+        self.cluster_wide_table(ExtensionTable::Positions)
     }
 
     pub fn late_transactions(&self) -> Result<TableRef> {
@@ -241,12 +238,12 @@ impl Installation {
     }
 
     /// Returns a record table. On a Citus worker, fails unless the table is distributed. Debits and credits also need a
-    /// distributed `account` there.
+    /// distributed `account` there, or they would change a balance that only this node sees.
     pub fn record_table(&self, table: RecordTable) -> Result<TableRef> {
         if self.is_cluster_worker && matches!(table, RecordTable::Debits | RecordTable::Credits) {
-            self.shared_table(ExtensionTable::Account)?;
+            self.cluster_wide_table(ExtensionTable::Account)?;
         }
-        self.shared_table(ExtensionTable::Records(table))
+        self.cluster_wide_table(ExtensionTable::Records(table))
     }
 
     /// Returns the OID of the named table, unless it is missing or a call on this Citus node must not use it.
@@ -254,7 +251,7 @@ impl Installation {
         let found = match ExtensionTable::from_name(name)? {
             ExtensionTable::Account => self.account(),
             ExtensionTable::Records(table) => self.record_table(table),
-            other => self.shared_table(other),
+            other => self.cluster_wide_table(other),
         };
         Some(found.ok()?.oid)
     }
@@ -286,16 +283,16 @@ impl Installation {
         if self.is_cluster_worker {
             for member in TABLES {
                 if matches!(member, Records(_) | History | Positions) {
-                    self.shared_table(member)?;
+                    self.cluster_wide_table(member)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns a table that all nodes of a cluster must share. Fails on a worker where the table is not distributed: a
-    /// retry that reaches another node would not find the record, and would run its effect again.
-    fn shared_table(&self, member: ExtensionTable) -> Result<TableRef> {
+    /// Returns a table that must have the same rows on all Citus nodes. Fails on a worker where it is not distributed:
+    /// a retry that reaches another node would not find the record, and would run its effect again.
+    fn cluster_wide_table(&self, member: ExtensionTable) -> Result<TableRef> {
         let table = self.table(member)?;
         if self.is_cluster_worker && !self.is_distributed(table) {
             return Err(Error::not_distributed(table.name));

@@ -1,4 +1,4 @@
-//! The installed definition of each table, used to find its columns and to detect changes.
+//! Each table's original definition, as the extension's scripts create it. Used to find columns and to detect changes.
 //!
 //! A record has a key (the primary key), a request that is compared with each retry, and a result that is replayed.
 //! The decoders in `record` expect columns in the order of [`Layout::lookup_columns`].
@@ -14,7 +14,7 @@ use crate::value::{column, Column, ColumnType};
 
 const DEFAULT_NOW: &str = "not null = clock_timestamp()";
 
-/// The installed definition of a table that stores idempotency records.
+/// The original definition of a table that stores idempotency records.
 #[derive(Debug)]
 pub struct Layout {
     pub table: RecordTable,
@@ -29,7 +29,6 @@ pub struct Layout {
     pub result: &'static [Column],
     /// The attempt number and lease expiry, which every lookup reads. Empty for a table that stores no attempts.
     pub attempt: &'static [Column],
-    /// The column that holds the record's creation time.
     pub created_at: Column,
     /// The remaining attempt columns, which only the attempt functions read and write.
     pub others: &'static [Column],
@@ -160,7 +159,6 @@ static REQUESTS: Layout = Layout {
     )],
 };
 
-/// The layouts of all four record tables.
 pub static LAYOUTS: [&Layout; 4] = [&DEBITS, &CREDITS, &MESSAGES, &REQUESTS];
 
 pub fn lookup(table: RecordTable) -> &'static Layout {
@@ -190,7 +188,6 @@ pub const CONTRACT: &str = "operation_contract";
 /// The name of the table that stores the secret from which provider keys are derived.
 pub const SECRET: &str = "idempotency_provider_secret";
 
-/// The column that holds the provider secret.
 pub static SECRET_COLUMN: Column =
     column("secret", ColumnType::Uuid).with_constraints("not null = gen_random_uuid()");
 
@@ -227,21 +224,21 @@ pub fn is_arbiter(primary_key: &str, constraint: &str) -> bool {
     })
 }
 
-/// The installed columns, indexes and constraints of a record table.
+/// The original columns, indexes and constraints of a record table, written as `CatalogTable::objects` describes them.
 pub fn record_objects(layout: &Layout) -> Vec<TableObject> {
     let non_key = layout.lookup_columns().chain(layout.others);
     let columns = layout.key.iter().chain(non_key);
     let mut objects = columns_and_primary_key(columns, layout.primary_key, layout.key);
     let index = layout.lease_index.iter();
     objects.extend(index.map(|index| TableObject::new("index", index.name, index.definition)));
-    let key = layout.foreign_key.iter();
-    objects.extend(key.map(|name| TableObject::new("constraint", *name, "account_id of account")));
+    let to_account = |name| TableObject::new("constraint", name, "account_id of account");
+    objects.extend(layout.foreign_key.map(to_account));
     let checks = layout.checks.iter();
     objects.extend(checks.map(|(name, check)| TableObject::new("constraint", *name, *check)));
     objects
 }
 
-/// The installed columns, index and constraint of `account`.
+/// The original columns, index and constraint of `account`, for comparison with the catalog.
 pub fn account_objects() -> Vec<TableObject> {
     let key = &ACCOUNT_COLUMNS[..1];
     let mut objects = columns_and_primary_key(ACCOUNT_COLUMNS.iter(), "account_pkey", key);
@@ -250,6 +247,7 @@ pub fn account_objects() -> Vec<TableObject> {
     objects
 }
 
+/// Describes `columns`, and the index named `primary_key` on the columns `key`, for comparison with the catalog.
 fn columns_and_primary_key<'c>(
     columns: impl Iterator<Item = &'c Column>,
     primary_key: &str,
@@ -272,8 +270,8 @@ pub fn column_object(column: &Column) -> TableObject {
     TableObject::new("column", column.name, definition.trim_end())
 }
 
-/// Returns one message for each column, index, constraint or trigger that is missing, changed or added.
-pub fn differences(actual: &[TableObject], installed: &[TableObject]) -> Vec<String> {
+/// Returns a message for each column, index, constraint or trigger of a table that differs from its original objects.
+pub fn differences(actual: &[TableObject], original: &[TableObject]) -> Vec<String> {
     fn find<'p>(objects: &'p [TableObject], object: &TableObject) -> Option<&'p TableObject> {
         let mut objects = objects.iter();
         objects.find(|other| (other.kind, &other.name) == (object.kind, &object.name))
@@ -285,9 +283,9 @@ pub fn differences(actual: &[TableObject], installed: &[TableObject]) -> Vec<Str
         None => Some(describe(object, "is missing")),
         Some(other) => (other != object).then(|| describe(object, "was changed")),
     };
-    let is_added = |object: &&TableObject| find(installed, object).is_none();
+    let is_added = |object: &&TableObject| find(original, object).is_none();
     let added = actual.iter().filter(is_added);
-    let missing_or_changed = installed.iter().filter_map(compare);
+    let missing_or_changed = original.iter().filter_map(compare);
     missing_or_changed
         .chain(added.map(|object| describe(object, "was added")))
         .collect()
@@ -317,9 +315,9 @@ mod tests {
     #[test]
     fn missing_changed_and_added_objects_are_reported() {
         let object = |name: &str, definition: &str| TableObject::new("column", name, definition);
-        let installed = [object("a", "20"), object("b", "25 C")];
-        let compare = |objects: &[TableObject]| differences(objects, &installed);
-        assert!(compare(&installed).is_empty());
+        let original = [object("a", "20"), object("b", "25 C")];
+        let compare = |objects: &[TableObject]| differences(objects, &original);
+        assert!(compare(&original).is_empty());
         assert_eq!(
             compare(&[object("c", ""), object("b", "2950")]),
             [
@@ -329,7 +327,7 @@ mod tests {
             ]
         );
         let index = TableObject::new("index", "a", "20");
-        let added = compare(&[&installed[..], &[index]].concat());
+        let added = compare(&[&original[..], &[index]].concat());
         assert_eq!(added, ["index \"a\" was added"]);
     }
 }

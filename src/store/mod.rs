@@ -3,7 +3,7 @@
 //!
 //! The store has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and
 //! `spi` runs prepared statements everywhere else. Neither uses the other: `records`, `accounts` and `attempts` try
-//! direct access, and fall back to SQL if it declines.
+//! direct access, and fall back to SQL if that returns `Direct::Declined`.
 
 pub mod access_path;
 mod accounts;
@@ -89,7 +89,7 @@ impl<'a> Store<'a> {
         })
     }
 
-    /// Enables direct access to a record table, if the table is eligible.
+    /// Sets the record table that the call uses, and enables direct access to it if that is equivalent to SQL.
     pub fn for_table(mut self, table: RecordTable) -> Result<Self> {
         self.table = Some(table);
         let is_direct = self.heap.enable(table)?;
@@ -97,8 +97,7 @@ impl<'a> Store<'a> {
         Ok(self)
     }
 
-    /// Declares that the call writes no records, so that on Citus it takes no shard locks and does not wait for shard
-    /// moves.
+    /// Declares that the call writes no records, so that on Citus it does not lock shards or wait for a shard move.
     pub fn for_inspection(mut self) -> Self {
         self.may_write = false;
         self
@@ -119,7 +118,7 @@ impl<'a> Store<'a> {
         self.memory
     }
 
-    /// The current time, in microseconds since 2000-01-01 00:00:00 UTC.
+    /// The current time, in microseconds since 2000-01-01 UTC. [`late_commit`] notes it, to detect a delayed commit.
     pub fn now(&self) -> i64 {
         late_commit::now()
     }
@@ -173,7 +172,6 @@ impl Deadline {
     }
 }
 
-/// A record to be inserted.
 pub struct NewRecord<'r, 'a> {
     pub identity: Identity<'a>,
     pub request: &'r StoredRequest<'a>,
@@ -195,7 +193,6 @@ pub struct StaleAttemptQuery<'r, 'a> {
     pub max_rows: i64,
 }
 
-/// A message to be accepted.
 pub struct NewMessage<'a> {
     pub message_id: Text<'a>,
     pub request: StoredRequest<'a>,

@@ -7,7 +7,7 @@ use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{Handle, OpenTable};
-use crate::store::heap::write::{self, UpdateResult};
+use crate::store::heap::write::{self, UpdateResult, NO_OLD_ROW};
 use crate::store::heap::xact_snapshot::serialization_failure;
 use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
 use crate::value::Value;
@@ -37,7 +37,7 @@ impl HeapAccess<'_> {
         found
     }
 
-    /// Looks up an account in the open table. The result is `None` if it has no visible row.
+    /// Looks up an account in the open table. Returns `Done(None)` if no row is visible, or `Declined` to require SQL.
     fn fetch_account(
         &self,
         open: &OpenTable<'_>,
@@ -49,13 +49,13 @@ impl HeapAccess<'_> {
             unsafe { self.read_row(open, slot, account_id) }
         });
         match found.map(IndexLookup::row) {
-            Direct::Done(Some(row)) => row.map(Some),
+            Direct::Done(Some(read_result)) => read_result.map(Some),
             Direct::Done(None) => Direct::Done(None),
             Direct::Declined => Direct::Declined,
         }
     }
 
-    /// Reads the TID and the balance of a fetched account row. Declines if the balance is not a `bigint`, such as NULL.
+    /// Reads the TID and the balance of a fetched row. Leaves the row to SQL (`Declined`) if its balance is NULL.
     ///
     /// # Safety
     /// The slot holds a row of `account`.
@@ -92,8 +92,8 @@ impl HeapAccess<'_> {
             .map(|found| found.map(|row| row.balance))
     }
 
-    /// Locks a record table for writing, and keeps it open for the insert that follows. Declines above READ COMMITTED,
-    /// where a call must not hold the index's lock while it waits for `account`.
+    /// Locks a record table for writing, and keeps it open for the insert that follows. Above READ COMMITTED, only
+    /// returns `Declined`, because there a call must not hold the index's lock while it waits for `account`.
     pub fn lock_for_writing(&self, table: RecordTable) -> Direct<()> {
         if transaction::uses_xact_snapshot() {
             return Direct::Declined;
@@ -105,13 +105,13 @@ impl HeapAccess<'_> {
         Direct::Done(())
     }
 
-    /// Reads the balance directly with a new handle, even if the rest of the call uses SQL. The balance is `None` if
-    /// the account is missing. Declines if `account` was altered. The caller must have locked that table.
+    /// Reads the balance for a prediction, by direct access even if the rest of the call uses SQL. It is `None` if the
+    /// account is missing. Returns `Declined` if `account` was altered. The caller must have locked that table.
     pub fn peek_balance(&self, account_id: i64) -> Result<Direct<Option<i64>>> {
         let account = self.installation.account()?.oid;
         Ok(match self.states.account(&self.installation)? {
             // Read directly only if no `ExecutorCheckPerms_hook` is installed, because such a hook must see every read.
-            TableState::AsInstalled(columns) if !roles::has_permission_hook() => {
+            TableState::Original(columns) if !roles::has_permission_hook() => {
                 let handle = Handle::open(account, pg_sys::AccessShareLock, None)
                     .map(|opened| opened.handle);
                 let lookup = handle.map_or(Direct::Done(None), |handle| {
@@ -132,7 +132,7 @@ impl HeapAccess<'_> {
         direction: Direction,
     ) -> Result<Direct<Option<i64>>> {
         if transaction::uses_xact_snapshot() {
-            return self.update_visible_balance(account_id, amount, direction);
+            return self.update_balance_with_xact_snapshot(account_id, amount, direction);
         }
         // Leave a missing account to SQL, because a direct update needs the TID of a visible row.
         if !self.sees_account(account_id) {
@@ -187,7 +187,7 @@ impl HeapAccess<'_> {
 
     /// [`Self::update_balance`] above READ COMMITTED. Fails with 40001 if the row has changed since the snapshot.
     /// Leaves a missing account, an insufficient balance and an overflow to SQL, whose UPDATE may scan further rows.
-    fn update_visible_balance(
+    fn update_balance_with_xact_snapshot(
         &self,
         account_id: i64,
         amount: i64,
@@ -213,8 +213,7 @@ impl HeapAccess<'_> {
         }
     }
 
-    /// Whether this call accesses `account` directly.
-    pub fn accesses_account(&self) -> bool {
+    pub fn accesses_account_directly(&self) -> bool {
         self.references_account && !self.must_use_sql.get()
     }
 }
@@ -229,8 +228,7 @@ unsafe fn write_balance(open: &OpenTable<'_>, row: &mut AccountRow, balance: i64
         (open.columns.key[0], Value::Bigint(row.account_id)),
         (balance_attnum, Value::Bigint(balance)),
     ];
-    let no_old_row = core::ptr::null_mut();
     // SAFETY: the caller guarantees the lock and the TID. The table is unaltered, so `values` covers all its columns,
     // and none has to be copied from the old row.
-    unsafe { write::update(open, &mut row.tid, no_old_row, &values) }
+    unsafe { write::update(open, &mut row.tid, NO_OLD_ROW, &values) }
 }

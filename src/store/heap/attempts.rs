@@ -42,7 +42,7 @@ impl<'a> HeapAccess<'a> {
         found
     }
 
-    /// Whether [`HeapAccess::find_attempt`] saw no sign of a concurrent writer. True at most once for each lookup.
+    /// Whether [`HeapAccess::find_attempt`] saw no sign of a concurrent writer. Clears the flag, which soon goes stale.
     pub fn take_uncontended(&self) -> bool {
         self.is_uncontended.take()
     }
@@ -114,7 +114,7 @@ impl<'a> HeapAccess<'a> {
         }))
     }
 
-    /// Inserts a history row with these non-key columns.
+    /// Inserts a history row with a random `entry_id`. `values` are its non-key columns (`columns.result`).
     pub fn add_history(&self, identity: Identity<'a>, values: &[Value<'a>]) -> Result<Direct<()>> {
         let history = self.installation.history()?;
         let Some(open) = self.open_auxiliary(history, pg_sys::RowExclusiveLock) else {
@@ -128,7 +128,7 @@ impl<'a> HeapAccess<'a> {
         Ok(Direct::Done(()))
     }
 
-    /// Reads the provider secret from the table's only row, without a key. Declines if it has yet to be created.
+    /// Reads the HMAC secret for provider keys, its table's only row. Returns `Declined` if SQL must read or create it.
     pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
         let open = self.open_auxiliary(self.installation.secret_table()?, pg_sys::AccessShareLock);
         let found = open.map(|open| {
@@ -159,7 +159,7 @@ impl<'a> HeapAccess<'a> {
         if self.must_use_sql.get() || transaction::uses_xact_snapshot() {
             return None;
         }
-        let TableState::AsInstalled(columns) = self.states.auxiliary(table) else {
+        let TableState::Original(columns) = self.states.auxiliary(table) else {
             return None;
         };
         self.open_table(&Cell::new(None), table, columns, lock) // These tables keep no handle.

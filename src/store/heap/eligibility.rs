@@ -1,5 +1,5 @@
-//! Decides whether a table is eligible for direct access. Direct access is equivalent to SQL only if the table is "as
-//! installed", that is, unaltered since the extension's scripts defined it.
+//! Decides whether a table is eligible for direct access. Direct access is equivalent to SQL only if the table has its
+//! original definition, that is, the one that the extension's scripts gave it.
 //!
 //! The catalog is read again after each invalidation. The comparison covers everything that could make a statement do
 //! more than store a row: relation kind, columns, defaults, indexes, constraints, triggers, rules, row security,
@@ -25,8 +25,7 @@ use pgrx::pg_sys::{self, Oid};
 use std::ffi::CString;
 use std::rc::Rc;
 
-/// Returns the reason why this session cannot use direct access for calls on a record table, or `None` if nothing in
-/// the session prevents it.
+/// Returns why this session must use SQL for calls on a record table, or `None` if the session allows direct access.
 pub fn obstacle(table: RecordTable) -> Option<&'static str> {
     // Above READ COMMITTED, messages need SQL: a batch inserts without a lookup, so it would miss a deleted record that
     // the snapshot still sees. READ UNCOMMITTED passes neither test below, so it always uses SQL.
@@ -95,15 +94,14 @@ pub fn numbered<'r, 'a>(
     numbers.iter().copied().zip(values.iter().copied())
 }
 
-/// How a table compares with its installed definition. The strings describe the first difference.
+/// How a table compares with its original definition. The strings describe the first difference.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TableState {
-    AsInstalled(ColumnNumbers),
+    Original(ColumnNumbers),
     /// The table has an added or changed column, index, constraint or trigger. A direct read still returns the same
     /// rows as SQL, but a direct write might behave differently.
     Extended(String),
-    /// The table was changed so that even a direct read may differ from SQL, for example by row security or
-    /// inheritance.
+    /// Even a direct read may differ from SQL, for example because of row security or inheritance.
     Altered(String),
 }
 
@@ -123,8 +121,7 @@ thread_local! {
 }
 
 impl TableStates {
-    /// Returns the session's cached table states. They are discarded when a table or a role membership may have
-    /// changed.
+    /// Returns the session's cached table states, or new, unread ones if a table or role membership may have changed.
     pub fn lookup(installation: &Installation) -> Rc<TableStates> {
         let (epoch, memberships_epoch) = (installation.epoch(), roles::memberships_epoch());
         STATES.with_borrow_mut(|states| {
@@ -162,7 +159,8 @@ impl TableStates {
         Ok(get_or_read(self.record_cell(table), relation))
     }
 
-    /// Caches the states that a call on `table` needs. Returns false instead of waiting for a table lock.
+    /// Caches the state of `table`, and of `account` if `table` references it. Reading a state needs a table lock, and
+    /// this returns false instead of waiting for that.
     pub fn load_nowait(&self, installation: &Installation, table: RecordTable) -> Result<bool> {
         let load = |cell: &OnceCell<TableState>, relation: TableRef| {
             cell.get().is_some()
@@ -186,6 +184,7 @@ impl TableStates {
     }
 }
 
+/// Returns the state that is cached in `cell`, and reads it from the catalog at first use.
 fn get_or_read(cell: &OnceCell<TableState>, relation: TableRef) -> &TableState {
     if let Some(state) = cell.get() {
         return state;
@@ -194,7 +193,7 @@ fn get_or_read(cell: &OnceCell<TableState>, relation: TableRef) -> &TableState {
     cell.get_or_init(|| state)
 }
 
-/// Compares a table with its installed definition, bypassing the cache. The table must be a record table, `account`,
+/// Compares a table with its original definition, bypassing the cache. The table must be a record table, `account`,
 /// the attempt history table or the provider secret table.
 pub fn read(relation: TableRef) -> TableState {
     let layout = LAYOUTS
@@ -210,21 +209,24 @@ pub fn read(relation: TableRef) -> TableState {
             None if relation.name == SECRET => check_secret_table(table),
             None => check_account_table(table),
         };
-        numbers.map_or_else(TableState::Extended, TableState::AsInstalled)
+        match numbers {
+            Ok(numbers) => TableState::Original(numbers),
+            Err(difference) => TableState::Extended(difference),
+        }
     });
     state.unwrap_or_else(|| TableState::Altered("it is gone".to_owned()))
 }
 
-/// Describes every difference between a table and its installed definition, or none if the table has been dropped.
+/// Describes every difference between a table and its original definition, or none if the table has been dropped.
 /// `foreign_key` is the name of the table's foreign key to `account`, if it has one.
 pub fn changes(
     relation: TableRef,
     foreign_key: Option<&str>,
-    installed: &[TableObject],
+    original: &[TableObject],
 ) -> Vec<String> {
     let changes = with_catalog(relation, |table| {
         let mut changes = table.obstacles();
-        changes.extend(layout::differences(&table.objects(foreign_key), installed));
+        changes.extend(layout::differences(&table.objects(foreign_key), original));
         changes
     });
     changes.unwrap_or_default()
@@ -247,16 +249,16 @@ fn with_catalog<T>(relation: TableRef, inspect: impl FnOnce(&CatalogTable) -> T)
     })
 }
 
-/// A result whose error describes the table's first difference from its installed definition.
+/// A result whose error describes the table's first difference from its original definition.
 type Eligible<T> = core::result::Result<T, String>;
 
-/// Fails with the first difference between the table's columns, indexes, constraints and triggers and `installed`.
+/// Fails with the first difference between the table's columns, indexes, constraints and triggers and `original`.
 fn require_objects(
     table: &CatalogTable,
     foreign_key: Option<&str>,
-    installed: &[TableObject],
+    original: &[TableObject],
 ) -> Eligible<()> {
-    let changes = layout::differences(&table.objects(foreign_key), installed);
+    let changes = layout::differences(&table.objects(foreign_key), original);
     changes.into_iter().next().map_or(Ok(()), Err)
 }
 

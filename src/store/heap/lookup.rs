@@ -1,4 +1,4 @@
-//! Looks up rows through a table's primary key index. Slots are dropped explicitly, so their `reglist` is null.
+//! Looks up rows by primary key. `table_slot_create` gets a null list, because slots are dropped explicitly.
 
 use crate::identity::KeyValues;
 use crate::pg::memory::allocator;
@@ -9,7 +9,6 @@ use crate::store::heap::Direct;
 use crate::value::Value;
 use pgrx::pg_sys;
 
-/// The result of an index lookup.
 pub enum IndexLookup<T> {
     Row(T),
     /// The index has an entry, but no row version is visible.
@@ -24,9 +23,9 @@ pub enum IndexLookup<T> {
 pub enum Scan {
     /// Like a row lock, which stops at the first row.
     ToFirstRow,
-    /// Like an UPDATE, which fails at the first row if that has a newer version, but continues after its own row.
+    /// Like an UPDATE, which fails at a first row that has a newer version, but continues if this transaction wrote it.
     PastOwnRow,
-    /// Like a SELECT.
+    /// Like a SELECT, which always continues past the first row.
     ToEnd,
 }
 
@@ -48,9 +47,9 @@ impl<T> IndexLookup<T> {
 }
 
 impl OpenTable<'_> {
-    /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would
-    /// get. Passes the first visible row to `read`. Above READ COMMITTED, declines if the index is too new for the
-    /// snapshot, or if the scan's `extent` reaches a second visible row.
+    /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would get.
+    /// Passes the first visible row to `read`. Above READ COMMITTED, returns `Declined`, so that the caller uses SQL,
+    /// if the index is too new for the snapshot, or if a scan as far as `extent` finds a second visible row.
     pub fn lookup<T>(
         &self,
         key: &[Value<'_>],
@@ -73,14 +72,14 @@ impl OpenTable<'_> {
                 let slot = unguarded::table_slot_create(table, core::ptr::null_mut());
                 let scan = ScanKeys::new(key).begin(table, index, unguarded::GetActiveSnapshot());
                 let found = first_visible(scan, slot);
-                let has_two_rows = uses_xact_snapshot
+                let must_continue = uses_xact_snapshot
                     && matches!(found, IndexLookup::Row(()))
                     && match extent {
                         Scan::ToFirstRow => false,
                         Scan::PastOwnRow => durability::is_current(durability::xmin(slot)),
                         Scan::ToEnd => true,
-                    }
-                    && has_another_row(scan);
+                    };
+                let has_two_rows = must_continue && has_another_row(scan);
                 unguarded::index_endscan(scan);
                 (slot, found, has_two_rows)
             });

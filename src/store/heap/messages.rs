@@ -65,7 +65,7 @@ impl<'a> HeapAccess<'a> {
             unsafe { write::insert_nowait(&open, &row).is_inserted }
         };
         let inserted = allocator::collect(messages.take_while(insert));
-        self.close_after_write(RecordTable::Messages, open);
+        self.keep_or_close(RecordTable::Messages, open);
         Direct::Done(inserted)
     }
 
@@ -93,12 +93,12 @@ impl<'a> HeapAccess<'a> {
                 break;
             }
         }
-        self.close_after_write(RecordTable::Messages, open);
+        self.keep_or_close(RecordTable::Messages, open);
         Direct::Done(inserted)
     }
 }
 
-/// Returns a message's new row as attribute numbers and values. `updated_account` and `deadline` do not affect it.
+/// Returns a message's new row as attribute numbers and values. The last two fields of `record` are only placeholders.
 fn message_values<'a>(
     open: &OpenTable<'_>,
     subscriber: Text<'a>,

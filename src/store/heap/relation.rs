@@ -82,8 +82,8 @@ impl Relations {
 }
 
 impl Handle {
-    /// Closes the table, and releases the lock on its index even if the table was opened for writing. The destructor
-    /// does both, because it now treats the table as opened for reading.
+    /// Closes the table, and unlocks its index even if the table was opened for writing. The destructor does both when
+    /// `self` is dropped here, because the lowered `lock` makes it treat the table as opened for reading.
     pub fn close_and_unlock_index(mut self) {
         self.lock = pg_sys::AccessShareLock;
     }
@@ -242,8 +242,7 @@ pub unsafe fn read<'a>(
     }
 }
 
-/// Whether any transaction has locked, updated or deleted a row version. The buffer is not locked, so the result may
-/// be outdated immediately.
+/// Whether a transaction has locked, updated or deleted a row version. Only a hint, because the buffer is not locked.
 ///
 /// # Safety
 /// The slot holds a row that was fetched from a heap table.

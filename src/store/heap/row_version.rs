@@ -1,11 +1,10 @@
-//! Fetches and locks row versions by TID. Slots are dropped explicitly, so their `reglist` is null.
+//! Fetches and locks row versions by TID. `table_slot_create` gets a null list, because slots are dropped explicitly.
 
 use crate::pg::unguarded;
 use crate::store::heap::relation::OpenTable;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
-/// Locks the latest version of a concurrently updated row and passes it to `read`. Returns `None` if the row was
-/// deleted.
+/// Locks the latest version of a concurrently updated row, and passes it to `read`. Returns `None` if it was deleted.
 ///
 /// # Safety
 /// An update of `tid` in this table has just returned `ConcurrentlyUpdated(mode)`. The access method does not check
@@ -79,8 +78,7 @@ unsafe fn lock_tuple<T>(
     }
 }
 
-/// Passes the row version at `tid` to `read`. Returns `None` if this transaction or a committed one has updated or
-/// deleted it.
+/// Passes the row version at `tid` to `read`. Returns `None` if this or a committed transaction updated or deleted it.
 ///
 /// # Safety
 /// `tid` was read from this table, which has stayed locked and has not been rewritten since.

@@ -1,5 +1,4 @@
-//! Inserts and updates rows through the table access method, with the same steps as the executor. A new row has no old
-//! version, so `build_slot` gets a null `from`, and `insert_index_entry` gets `is_unchanged` as false.
+//! Inserts and updates rows through the table access method, with the same steps as the executor.
 
 use crate::pg::{compat, unguarded, values};
 use crate::store::heap::relation::OpenTable;
@@ -9,6 +8,9 @@ use pgrx::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointerData, TupleTableSlo
 
 /// The number of columns in the widest index, which is the primary key of the attempt history.
 const MAX_INDEX_COLUMNS: usize = 4;
+
+/// The argument `from` for a row that copies no columns from an old version.
+pub const NO_OLD_ROW: *mut TupleTableSlot = core::ptr::null_mut();
 
 /// Column values by attribute number.
 ///
@@ -40,8 +42,8 @@ pub unsafe fn insert(
     let is_inserted = loop {
         pg_sys::check_for_interrupts!();
         if !was_absent {
-            waited = true;
-            // SAFETY: the caller guarantees the lock, and that the columns fit.
+            waited = true; // The check below does not report whether it waited, so assume that it does.
+                           // SAFETY: the caller guarantees the lock, and that the columns fit.
             if !unsafe { contention::is_key_free(open, columns) } {
                 break false;
             }
@@ -93,14 +95,15 @@ unsafe fn insert_speculative(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>
         };
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
             unguarded::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-            let slot = build_slot(table, core::ptr::null_mut(), columns);
+            let slot = build_slot(table, NO_OLD_ROW, columns);
             let xid = unguarded::GetCurrentTransactionId();
             let token = unguarded::SpeculativeInsertionLockAcquire(xid);
             let command = unguarded::GetCurrentCommandId(true);
             // No insert options (0), and no bulk insert state (null).
             insert(table, slot, command, 0, core::ptr::null_mut(), token);
             let (key, check) = (&open.columns.key, IndexUniqueCheck::UNIQUE_CHECK_PARTIAL);
-            let is_inserted = insert_index_entry(table, index, key, slot, check, false);
+            let is_unchanged = false;
+            let is_inserted = insert_index_entry(table, index, key, slot, check, is_unchanged);
             complete(table, slot, token, is_inserted);
             unguarded::SpeculativeInsertionLockRelease(xid);
             if is_inserted {
@@ -124,13 +127,11 @@ pub unsafe fn insert_unique(open: &OpenTable<'_>, columns: ColumnValues<'_, '_>)
     // that needs dropping.
     unsafe {
         pg_sys::LockRelationOid((*index).rd_id, pg_sys::RowExclusiveLock as i32);
-        let slot = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            build_slot(table, core::ptr::null_mut(), columns)
-        });
+        let slot = pg_sys::ffi::pg_guard_ffi_boundary(|| build_slot(table, NO_OLD_ROW, columns));
         pg_sys::simple_table_tuple_insert(table, slot);
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            let check = IndexUniqueCheck::UNIQUE_CHECK_YES;
-            insert_index_entry(table, index, &open.columns.key, slot, check, false);
+            let (check, is_unchanged) = (IndexUniqueCheck::UNIQUE_CHECK_YES, false);
+            insert_index_entry(table, index, &open.columns.key, slot, check, is_unchanged);
             unguarded::ExecDropSingleTupleTableSlot(slot);
             unguarded::CommandCounterIncrement();
         });
@@ -223,14 +224,14 @@ unsafe fn insert_lease_entry(open: &OpenTable<'_>, slot: *mut TupleTableSlot) {
     let Some((index, columns @ [_, lease_until])) = open.columns.lease_index else {
         return;
     };
-    // SAFETY: the index was checked against its installed definition while the table was locked, and it cannot have
+    // SAFETY: the index was checked against its original definition while the table was locked, and it cannot have
     // changed since: DROP INDEX and REINDEX wait for the table lock, even with CONCURRENTLY. The index's first column,
     // `operation`, is NOT NULL.
     unsafe {
         if !*(*slot).tts_isnull.add(lease_until as usize - 1) {
             let index = unguarded::index_open(index, pg_sys::RowExclusiveLock as i32);
-            let check = IndexUniqueCheck::UNIQUE_CHECK_NO;
-            insert_index_entry(open.table(), index, &columns, slot, check, false);
+            let (check, is_unchanged) = (IndexUniqueCheck::UNIQUE_CHECK_NO, false);
+            insert_index_entry(open.table(), index, &columns, slot, check, is_unchanged);
             unguarded::index_close(index, pg_sys::NoLock as i32);
         }
     }
@@ -304,9 +305,8 @@ mod contention {
         // (sub)transaction. Zeroing the `ResultRelInfo` and setting its node tag is equivalent to `makeNode`. The table
         // is locked for writing.
         unsafe {
-            let slot = pg_sys::ffi::pg_guard_ffi_boundary(|| {
-                build_slot(table, core::ptr::null_mut(), columns)
-            });
+            let slot =
+                pg_sys::ffi::pg_guard_ffi_boundary(|| build_slot(table, NO_OLD_ROW, columns));
             let estate = pg_sys::CreateExecutorState();
             let old_context = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
             let info =

@@ -1,7 +1,8 @@
 //! Inserts a record above READ COMMITTED, with the steps of an INSERT and of its foreign key's trigger.
 //!
-//! The update of the balance cannot replace the foreign key's lock there. Without that lock, a call would queue behind
-//! other waiters for the row, which can deadlock, and an insufficient debit would miss a concurrent top-up.
+//! At READ COMMITTED, the balance update replaces the foreign key's lock on the account. Here that lock is needed, or a
+//! call would queue behind other waiters for the row, which can deadlock, and a debit that finds too low a balance
+//! would miss a concurrent credit.
 
 use crate::error::{Error, Result};
 use crate::pg::errors::ErrorReport;
@@ -12,8 +13,7 @@ use crate::store::{late_commit, NewRecord};
 use crate::value::Value;
 use pgrx::pg_sys;
 
-/// The executor's error for a row that another transaction has changed since the snapshot. `change` is "update" or
-/// "delete".
+/// The executor's error for a row that was changed after the snapshot was taken. `change` is "update" or "delete".
 pub fn serialization_failure(change: &str) -> Error {
     let message = format!("could not serialize access due to concurrent {change}");
     Error::Reported(Box::new(ErrorReport::new("40001", message)))
@@ -27,7 +27,7 @@ pub struct InsertedRecord {
 }
 
 impl<'a> HeapAccess<'a> {
-    /// Inserts a record without waiting for its key. Declines if the key is taken.
+    /// Inserts a record without waiting for its key. If the key is taken, returns `Declined`, so that SQL handles it.
     pub fn insert_new_key(&self, new: &NewRecord<'_, 'a>) -> Direct<InsertedRecord> {
         let Some(open) = self.open_record(new.identity.table(), pg_sys::RowExclusiveLock) else {
             return Direct::Declined;
@@ -63,7 +63,7 @@ impl<'a> HeapAccess<'a> {
         // SAFETY: the slot holds a row.
         let read_tid = |slot: *mut pg_sys::TupleTableSlot| unsafe { (*slot).tts_tid };
         let found = open.lookup(&[Value::Bigint(account_id)], Scan::ToFirstRow, read_tid);
-        // Release the index's lock before waiting for the row, whose holder may run REINDEX.
+        // Release the index's lock before waiting for the row, or a REINDEX by the row's holder would deadlock.
         drop(open);
         let tid = match found {
             Direct::Done(IndexLookup::Row(tid)) => tid,

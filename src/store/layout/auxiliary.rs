@@ -4,7 +4,7 @@ use crate::pg::catalog::TableObject;
 use crate::store::layout::DEFAULT_NOW;
 use crate::value::{column, Column, ColumnType};
 
-/// The installed definition of a table that holds no idempotency records, such as the attempt history.
+/// The original definition of a table that holds no idempotency records, such as the attempt history.
 #[derive(Debug)]
 pub struct AuxiliaryTable {
     pub name: &'static str,
