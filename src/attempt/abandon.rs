@@ -1,4 +1,4 @@
-//! The part of `abandon_request` that handles a key with an unfinished attempt.
+//! `abandon_request` for a key with an unfinished attempt, whose worker may have called an external provider.
 
 use crate::attempt::change::{AttemptStore, Change};
 use crate::attempt::state_machine::AttemptState;
@@ -26,6 +26,7 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             ReportedState::InProgress => return Err(Error::LiveAttempt),
             ReportedState::Expired | ReportedState::Released => {}
             _ => {
+                // The attempt has finished or is already marked as unknown, so only report that.
                 attempts.wait_until_durable(&found)?;
                 return Ok(outcome);
             }
@@ -51,5 +52,5 @@ pub fn abandon<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<O
             return Ok(performed_outcome(result, Some(found.record.created_at)));
         }
     }
-    Err(Error::Serialization)
+    Err(Error::Serialization) // In every try, another transaction changed the record first.
 }

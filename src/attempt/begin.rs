@@ -1,4 +1,5 @@
-//! `begin_attempt`: starts an attempt or takes over one that was released or whose lease has expired.
+//! `begin_attempt`: starts an attempt or takes over one that was released or whose lease has expired. The caller that
+//! acquires it, the worker, then calls an external provider, with the provider key as its idempotency key.
 
 use crate::attempt::change::{set_current, AttemptStore, Change};
 use crate::attempt::checks;
@@ -107,7 +108,7 @@ fn begin_or_find<'a>(
                     let request = Some(options.request);
                     return Ok(AttemptReport { request, ..report });
                 }
-                None => continue,
+                None => continue, // Another transaction inserted a record first.
             }
         };
         // Compare the requests first, so that a caller with a different request learns nothing about the attempt. Only
@@ -117,6 +118,7 @@ fn begin_or_find<'a>(
             | ReplayVerdict::UnfinishedAttempt
             | ReplayVerdict::OwnEffect => {}
             verdict => {
+                // Unless the request differs or cannot be compared, the result is final, so it must be durable.
                 use ReplayVerdict::{Incomparable, Mismatch};
                 if !matches!(verdict, Mismatch(_) | Incomparable(_)) {
                     attempts.wait_until_durable(&found)?;
@@ -140,7 +142,7 @@ fn begin_or_find<'a>(
                 // yet, and a synchronous commit of this transaction makes it so.
                 transaction::force_synchronous_commit();
                 let mut change = Change::new(&found, next);
-                // Reuse the stored provider key, even if the secret has changed since it was derived.
+                // Reuse the stored provider key, even if the HMAC secret that it was derived from has changed.
                 let key = attempts.provider_key_or_derive(found.details.provider_key)?;
                 change.details.provider_key = Some(key);
                 let changed = attempts.update(&found, &change)?;
@@ -187,6 +189,7 @@ impl<'a> AttemptStore<'_, 'a> {
         until: i64,
         now: i64,
     ) -> Result<BeginDecision> {
+        // `repeatable` declares that the provider recognizes a provider key until the key's age is `repeatable_for`.
         let is_repeatable = |key_issued_at: i64| {
             let age = now.saturating_sub(key_issued_at);
             contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
@@ -299,7 +302,8 @@ impl<'a> AttemptStore<'_, 'a> {
         Ok(changed.as_ref().map(unknown_report))
     }
 
-    /// Returns the worker's report, and remembers the token, so that `require_durable` rejects it in this transaction.
+    /// Builds the report for the caller that has just acquired the attempt. Also remembers the token, so that
+    /// `require_durable` can prevent this transaction from finishing an attempt whose record it has not committed.
     fn register_acquired(&self, attempt: &AttemptRecord<'a>) -> AttemptReport<'a> {
         if let Some(token) = attempt.details.token {
             this_transaction::add_begun(self.identity.to_owned(), token);

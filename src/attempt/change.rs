@@ -1,4 +1,5 @@
-//! Updates an attempt's record by compare-and-set.
+//! Reads an attempt's record, and updates it by compare-and-set. The provider is the external service that the
+//! attempt's worker calls, and the provider key is the idempotency key that it sends there.
 
 use crate::attempt::history::History;
 use crate::attempt::report::AttemptReport;
@@ -99,7 +100,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
 
     /// Reads the record, passes it to `decide`, and carries out the [`Decision`]. Starts over if another transaction
     /// changes the record first. Returns `None` if there is no record. `token` is the worker's fencing token, or `None`
-    /// for an operator. An old token or a finished record allows no change, so the call then waits for no writer.
+    /// for an operator. Waits for a concurrent writer only if the attempt is unfinished and `token` may change it.
     pub fn apply_decision(
         &self,
         token: Option<FencingToken>,
@@ -221,11 +222,12 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
         Ok(Some(found.with(result, details)))
     }
 
+    /// Returns the record's `stored` provider key, so that every run sends the same key, or derives one if it has none.
     pub fn provider_key_or_derive(&self, stored: Option<Text<'a>>) -> Result<Text<'a>> {
         stored.map_or_else(|| self.derive_provider_key(None), Ok) // no earlier key to replace
     }
 
-    /// Derives the idempotency key to send to the provider. If `replaced` is given, the new key differs from it.
+    /// Derives a provider key as an HMAC of the identity. If `replaced` is given, the new key differs from it.
     pub fn derive_provider_key(&self, replaced: Option<Text<'a>>) -> Result<Text<'a>> {
         let identity = self.identity.to_owned();
         let parts = [
@@ -233,13 +235,14 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             identity.operation(),
             identity.request_key(),
         ];
-        let secret = self.store.secret(self.deadline)?;
-        let key = provider_key::derive(&secret, &parts, replaced.map(Text::bytes));
+        let hmac_secret = self.store.secret(self.deadline)?;
+        let key = provider_key::derive(&hmac_secret, &parts, replaced.map(Text::bytes));
         Ok(self.memory.text(key.as_bytes()))
     }
 
     /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
     pub fn require_not_reserved(&self) -> Result<()> {
+        // `has_any` avoids copying the identity in the common case.
         if unfinished::has_any() && unfinished::held_as(&self.identity.to_owned()).is_some() {
             return Err(Error::OwnEffect);
         }

@@ -41,12 +41,12 @@ fn idempotency_check_recovery<'a>(
         return Err(Error::NegativeAge);
     }
     let store = Store::open(call.function(), call.memory())?;
-    operated_scopes(&store, call.memory())?;
+    scopes_with_operate_access(&store, call.memory())?; // Only checks the grants.
     Ok(call.void())
 }
 
-/// Claims up to `max_rows` attempts without a valid lease, in the scopes that the caller may operate on. Each is taken
-/// over if it can safely run again, and otherwise marked as unknown.
+/// Claims up to `max_rows` attempts without a valid lease, in the scopes to which the caller has `operate` access. Each
+/// is taken over if it can safely run again, and otherwise marked as unknown.
 fn claim_stale_attempts<'a>(
     call: &FunctionCall<'a>,
     max_rows: Option<i32>,
@@ -58,7 +58,7 @@ fn claim_stale_attempts<'a>(
     check_operation(operation)?;
     let memory = call.memory();
     let store = Store::open(call.function(), memory)?;
-    let scopes = operated_scopes(&store, memory)?;
+    let scopes = scopes_with_operate_access(&store, memory)?;
     let now = transaction::clock();
     let query = StaleAttemptQuery {
         now,
@@ -97,7 +97,10 @@ fn check_operation(operation: Option<Text<'_>>) -> Result<()> {
 
 /// Returns the scopes to which the caller has `operate` access, or `None` if it has that access to every scope. Fails
 /// with 42501 if it has that access to no scope.
-fn operated_scopes<'a>(store: &Store<'a>, memory: Memory<'a>) -> Result<Option<Vec<Text<'a>>>> {
+fn scopes_with_operate_access<'a>(
+    store: &Store<'a>,
+    memory: Memory<'a>,
+) -> Result<Option<Vec<Text<'a>>>> {
     let caller = CallerGrants::for_current_user(store.installation(), memory)?;
     let mut grants = caller.grants.iter();
     if caller.is_owner

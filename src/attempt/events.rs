@@ -8,9 +8,9 @@ use crate::store::Author;
 use crate::value::Text;
 
 impl<'a> AttemptStore<'_, 'a> {
-    /// Appends an event of the run with this `number` and `token` to the history. `before` is the record before the
-    /// event. Forces a synchronous commit, because the client acts on the event outside the database, for example by
-    /// calling the provider, so a crash must not undo it.
+    /// Appends an event to the history. `number` and `token` identify the run, which is one worker's turn at the
+    /// attempt. `before` is the record before the event. Forces a synchronous commit, because the client acts on the
+    /// event outside the database, for example by calling the provider, so a crash must not undo it.
     pub(super) fn record_event(
         &self,
         before: &AttemptRecord<'a>,
@@ -32,9 +32,9 @@ impl<'a> AttemptStore<'_, 'a> {
         self.add_history(event, number, token, note)
     }
 
-    /// Adds the first run's `Begun` entry if [`Self::record_event`] omitted it, so that its token is known to be used.
-    /// The role that began the run was not stored, so the author is unknown. This reads the history instead of the
-    /// contract's `reconcile` setting, which may have changed since the run began.
+    /// Adds the first run's `Begun` entry if [`Self::record_event`] omitted it, because `begin_attempt` searches the
+    /// history to reject a reused token. The role that began the run was not stored, so the author is unknown. This
+    /// checks the history, not the contract's `reconcile` setting, which may have changed since the run began.
     fn add_begun_if_missing(&self, attempt: &AttemptRecord<'a>) -> Result<()> {
         let (number, token) = (attempt.details.number, attempt.details.token);
         if number != 1 || token.is_none() || self.store.has_history(self.identity)? {
@@ -52,6 +52,7 @@ impl<'a> AttemptStore<'_, 'a> {
             .add_history(self.identity, &entry, Author::Unknown)
     }
 
+    /// Appends an entry with the current time and the caller as its author. Unlike `record_event`, never omits it.
     pub(super) fn add_history(
         &self,
         event: AttemptEvent,

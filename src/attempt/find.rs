@@ -49,8 +49,9 @@ fn open_with_any_access<'a>(
     Ok((checked, Access::Read))
 }
 
-/// Reads an attempt, and removes what `access` must not see. Returns `None` if the key has no record. Seeing the
-/// request needs `support` access, which a caller with `use` may or may not have, so `may_see_request` is separate.
+/// Reads an attempt, or returns `None` if the key has no record. Only `use` and `operate` access see the token, and
+/// `read` access sees no response, refusal, recovery data or provider key. The request is shown only if
+/// `may_see_request`, which needs `support` access; a caller with `use` access may or may not have that too.
 fn find_and_redact<'a>(
     checked: &CheckedRequest<'a>,
     access: Access,
@@ -58,7 +59,7 @@ fn find_and_redact<'a>(
 ) -> Result<Option<AttemptReport<'a>>> {
     let attempts = AttemptStore::new(checked, Deadline::NEVER)?; // unused: nothing here waits
     let Some(found) = attempts.store.find_attempt(attempts.identity)? else {
-        checked.check_key_length()?;
+        checked.check_key_length()?; // The contract's limit applies only to a key without a record.
         return Ok(None);
     };
     let now = checked.store.now();

@@ -1,5 +1,5 @@
-//! Derives facts about an attempt's earlier runs from its history entries. Does not call the server. Runs are numbered
-//! from 1. The verdict `retry` is an operator's permission, given with `reconcile_attempt`, to start another run.
+//! Derives facts about an attempt's earlier runs from its history entries. A run is one worker's turn, and runs are
+//! numbered from 1. The verdict `retry` is an operator's permission, given with `reconcile_attempt`, for another run.
 
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry};
 
@@ -47,15 +47,15 @@ impl<'a> History<'a> {
     pub fn all_released(&self, after: i32, number: i32) -> bool {
         let is_later = |entry: &&HistoryEntry<'_>| entry.number > after;
         let expected = usize::try_from(number.saturating_sub(after)).unwrap_or(0);
-        // If the record was restored from a backup but the history was not, the history can list more runs than the
-        // record's attempt number implies.
-        let workers = self.acquisitions().filter(is_later).count().max(expected);
+        // Take the larger count: if the record was restored from a backup but the history was not, the history can list
+        // more runs than the record's attempt number implies.
+        let runs = self.acquisitions().filter(is_later).count().max(expected);
         let releases = self.entries_for(AttemptEvent::Released).filter(is_later);
-        releases.count() >= workers
+        releases.count() >= runs
     }
 
-    /// Whether any run may have called the provider. `number` is the current run. Only the runs after the last verdict
-    /// `retry` count. Without such a verdict, the runs after 0 count, which is all of them. The view
+    /// Whether any run up to `number`, the current one, may have called the provider. The verdict `retry` settles its
+    /// own run and all earlier ones, so only later runs count; without it, all runs count (those after 0). The view
     /// `idempotency_unfinished_attempt` applies the same rule in SQL.
     pub fn may_have_acted(&self, number: i32) -> bool {
         !self.all_released(self.last_retry_verdict(number).unwrap_or(0), number)
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_current_worker_does_not_count_as_an_earlier_run() {
+    fn only_an_unreleased_run_before_the_current_one_may_have_acted() {
         assert!(!history(&[Begun]).earlier_run_may_have_acted(1, [1; 16]));
         assert!(!history(&[Begun, Released, TakenOver]).earlier_run_may_have_acted(2, [3; 16]));
         assert!(history(&[Begun, TakenOver]).earlier_run_may_have_acted(2, [2; 16]));

@@ -19,6 +19,7 @@ sql_functions! {
     idempotency_reconcile_attempt_0_1(Text, Text, Text, Text, Text, Jsonb, Int, Uuid, Bool) = reconcile_attempt;
 }
 
+/// Validates the verdict and its arguments, and applies it. Only `completed` and `refused` store a response.
 #[allow(clippy::too_many_arguments)]
 fn reconcile_attempt<'a>(
     call: &FunctionCall<'a>,
@@ -72,7 +73,7 @@ struct Reconciliation<'a> {
     response: Option<Json<'a>>,
     /// `None` if the verdict stores no response.
     http_status: Option<i32>,
-    /// The token or a history entry of the attempt that the operator examined, which prevents a verdict on a later one.
+    /// The token, or a history entry's ID, of the run that the operator examined. The verdict fails if it is outdated.
     expected: Option<FencingToken>,
     deadline: Deadline,
 }
@@ -120,6 +121,7 @@ fn reconcile<'a>(
         };
         let mut change = Change::new(found, next).with_event(event, Some(reconciliation.note));
         if next.is_released() {
+            // The verdict is `retry`. Choose the idempotency key that the next run sends to the provider.
             change.details.provider_key = Some(if replaces_key {
                 attempts.derive_provider_key(found.details.provider_key)?
             } else {
@@ -128,7 +130,7 @@ fn reconcile<'a>(
             return Ok(Decision::Change(change, released_outcome(found)));
         }
         if let Some(token) = token {
-            attempts.require_durable(token)?;
+            attempts.require_durable(token)?; // Fails if this transaction began the attempt.
         }
         if let Some(response) = reconciliation.response {
             arguments::check_response(&checked.contract, response)?;

@@ -24,6 +24,7 @@ pub(super) fn to_datum<'a>(
     Ok(call.row(&columns(call, identity, report, &checked.contract)))
 }
 
+/// Returns the column values of an `idempotency_attempt` row. A released attempt's `lease_until` is shown as NULL.
 pub(super) fn columns<'a>(
     call: &FunctionCall<'a>,
     identity: Identity<'a>,
@@ -106,9 +107,7 @@ impl<'a> AttemptReport<'a> {
             request: None,
         }
     }
-}
 
-impl AttemptReport<'_> {
     /// The report that `renew_attempt` returns if the record no longer exists, as after a purge.
     pub const GONE: AttemptReport<'static> = AttemptReport {
         outcome: Outcome {

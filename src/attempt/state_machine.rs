@@ -157,15 +157,14 @@ impl AttemptState {
         match Lease::at(self.lease_until, now) {
             Lease::Valid(_) => BeginDecision::InProgress,
             Lease::Released if !is_repeatable && history.may_have_acted(self.number) => {
-                // The attempt was released, but the provider may have been called. Set `lease_until` to the time of the
+                // The provider may have been called, so the outcome is unknown. Set `lease_until` to the time of the
                 // release, because the monitoring views report it as the time since which the attempt has needed
                 // attention.
                 let released_at = history.last_event_at().unwrap_or(now);
                 BeginDecision::Expired(self.with_lease_until(released_at).marked_unknown(now))
             }
             Lease::Released => BeginDecision::TakenOver(self.taken_over_by(token, until)),
-            // An attempt whose lease has expired always has a token, unless the record was modified outside the
-            // extension.
+            // The token is missing only if the record was modified outside the extension, so take no risk then.
             Lease::Expired if is_repeatable && self.token.is_some() => {
                 BeginDecision::TakenOver(self.taken_over_by(token, until))
             }
@@ -247,8 +246,8 @@ impl AttemptState {
         }
         // Check that the state allows a verdict. An unknown outcome, or an expired or missing lease, always does.
         match (self.state, Lease::at(self.lease_until, now)) {
-            (RecordState::Unknown, _) | (RecordState::Pending, Lease::Expired | Lease::Missing) => {
-            }
+            (RecordState::Unknown, _) => {}
+            (RecordState::Pending, Lease::Expired | Lease::Missing) => {}
             (RecordState::Pending, Lease::Valid(_)) => return Err(Error::LeaseRunning),
             (RecordState::Pending, Lease::Released) => {
                 // If an operator has released the attempt with the verdict `retry`, only a final verdict can replace
@@ -291,9 +290,8 @@ impl AttemptState {
         })
     }
 
-    /// Returns the state after `abandon_request`, or `None` unless it is certain that the provider was never called.
-    /// That requires that no worker saved progress with `checkpoint_attempt`, and that all runs ended with
-    /// `release_attempt`. Runs are numbered from 1, so the runs after 0 are all of them.
+    /// Returns the state after `abandon_request`, or `None` if the provider may have been called. That is ruled out
+    /// only if there is no checkpoint, and every run (all those after number 0) ended with `release_attempt`.
     pub fn abandon(self, has_checkpoint: bool, history: &History<'_>) -> Option<Self> {
         (self.is_released() && !has_checkpoint && history.all_released(0, self.number))
             .then(|| self.finished_as(RecordState::Abandoned))

@@ -70,6 +70,7 @@ impl TransactionAttempts {
     }
 }
 
+/// Records that this transaction began or took over the attempt with `token`, so that its record is uncommitted.
 pub(super) fn add_begun(identity: OwnedIdentity, token: FencingToken) {
     ATTEMPTS.with_borrow_mut(|attempts| {
         allocator::reserve(|| attempts.begun.try_reserve(1));
@@ -142,17 +143,18 @@ mod tests {
     #[test]
     fn attempts_are_tracked_until_the_transaction_ends() {
         let (token, other) = ([1; 16], [2; 16]);
+        let (top_level, savepoint, attempt_number) = (1, 2, 3);
         add_begun(identity("k"), token);
         assert!(has_begun(identity("k"), token) && !has_begun(identity("k"), other));
         assert_eq!(check(), Ok(()));
-        prevent_commit(2);
+        prevent_commit(savepoint);
         assert_eq!(check(), Err(Error::TransactionalTest));
-        subtransaction_ended(2, None);
+        subtransaction_ended(savepoint, None); // a rollback
         assert_eq!(check(), Ok(()));
         clear();
         assert!(!has_begun(identity("k"), token));
-        set_current(identity("k"), 3, 1);
-        assert_eq!(current(), Some((identity("k"), 3)));
+        set_current(identity("k"), attempt_number, top_level);
+        assert_eq!(current(), Some((identity("k"), attempt_number)));
         clear();
         assert_eq!(current(), None);
     }

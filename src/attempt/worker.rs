@@ -1,6 +1,6 @@
-//! The functions that an attempt's worker calls with its fencing token: `renew_attempt`, `checkpoint_attempt`,
-//! `complete_attempt`, `refuse_attempt`, `mark_attempt_unknown`, `release_attempt`, `retry_attempt`, `fail_attempt` and
-//! `attempt_may_have_acted`.
+//! The functions that an attempt's worker calls with its fencing token. A run is one worker's turn at the attempt, and
+//! a takeover makes its token old. The provider is the external service that the worker calls. An operation is
+//! repeatable if its contract declares that the provider deduplicates requests.
 
 use crate::attempt::change::{
     released_outcome, replay_finished, set_current, AttemptStore, Change, Decision,
@@ -123,7 +123,7 @@ fn release_attempt<'a>(
     })
 }
 
-/// Releases an attempt whose worker has called the provider without a response. The operation must be repeatable.
+/// Releases an attempt whose worker called the provider but got no response. The operation must be repeatable.
 fn retry_attempt<'a>(
     call: &FunctionCall<'a>,
     scope: Option<Text<'a>>,
@@ -245,7 +245,7 @@ impl<'c, 'a> Worker<'c, 'a> {
             change.details.recovery_data = recovery_data;
             let outcome = match next.state {
                 RecordState::Pending => Outcome::acquired(found.record.created_at),
-                _ => Outcome::from_record(&found.record),
+                _ => Outcome::from_record(&found.record), // The outcome stays unknown.
             };
             Ok(Decision::Change(change, outcome))
         })
@@ -298,7 +298,7 @@ impl<'c, 'a> Worker<'c, 'a> {
         note: Option<Text<'a>>,
     ) -> Result<(Decision<'a>, Option<Text<'a>>)> {
         let next = AttemptState::from_record(found).mark_unknown(self.token, self.now())?;
-        self.attempts.require_durable(self.token)?;
+        self.attempts.require_durable(self.token)?; // Fails if this transaction began the attempt.
         let change = Change::new(found, next).with_event(AttemptEvent::MarkedUnknown, note);
         let outcome = performed_outcome(change.result, Some(found.record.created_at));
         let is_unknown = found.record.state == RecordState::Unknown;
@@ -323,7 +323,7 @@ impl<'c, 'a> Worker<'c, 'a> {
         self.apply_decision(|found| self.decide_release(found, event, note))
     }
 
-    /// Returns the change that gives up this run's token and lease, and that records `event` in the history.
+    /// Returns the change that gives up this run's token and lease. `event` is as for [`Self::release`].
     fn decide_release(
         &self,
         found: &AttemptRecord<'a>,

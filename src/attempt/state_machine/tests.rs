@@ -6,13 +6,16 @@ use crate::record::AttemptEvent::{Begun, ReconciledRetry, Released, Retried, Tak
 use crate::record::{AttemptEvent, FencingToken, HistoryEntry, Lease, RecordState};
 
 const TOKEN: FencingToken = [1; 16];
-
 const OTHER: FencingToken = [2; 16];
+
+/// The current time, and the end of a lease that a call requests.
+const NOW: i64 = 100;
+const END: i64 = 200;
 
 /// The ID of the history entry of a verdict `retry`.
 const VERDICT: FencingToken = [9; 16];
 
-/// Builds an attempt that is held by the token `TOKEN`. In these tests the current time is 100.
+/// Builds an attempt that is held by the token `TOKEN`.
 fn attempt_in(state: RecordState, lease_until: Option<i64>) -> AttemptState {
     AttemptState {
         state,
@@ -23,15 +26,15 @@ fn attempt_in(state: RecordState, lease_until: Option<i64>) -> AttemptState {
 }
 
 fn live() -> AttemptState {
-    attempt_in(RecordState::Pending, Some(101))
+    attempt_in(RecordState::Pending, Some(NOW + 1))
 }
 
 fn expired() -> AttemptState {
-    attempt_in(RecordState::Pending, Some(100))
+    attempt_in(RecordState::Pending, Some(NOW))
 }
 
 fn unknown() -> AttemptState {
-    attempt_in(RecordState::Unknown, Some(100))
+    attempt_in(RecordState::Unknown, Some(NOW))
 }
 
 fn finished_attempts() -> [AttemptState; 2] {
@@ -48,24 +51,32 @@ fn reconcile_retry(
     attempt.reconcile(ReconcileVerdict::Retry, expected, false, &history, now)
 }
 
+/// Whether an attempt without a checkpoint accepts `verdict` from an operator who passes `expected`.
+fn accepts_verdict(
+    attempt: AttemptState,
+    verdict: ReconcileVerdict,
+    expected: Option<FencingToken>,
+    history: &History<'_>,
+) -> bool {
+    let transition = attempt.reconcile(verdict, expected, false, history, NOW);
+    transition.is_ok()
+}
+
 #[test]
 fn an_attempt_is_taken_over_only_after_its_lease() {
     let begin = |attempt: AttemptState, is_repeatable| {
-        attempt.begin(OTHER, 200, is_repeatable, &History::default(), 100)
+        attempt.begin(OTHER, END, is_repeatable, &History::default(), NOW)
     };
     assert_eq!(begin(live(), true), BeginDecision::InProgress);
     let next = AttemptState {
         number: 2,
-        ..AttemptState::first(OTHER, 200)
+        ..AttemptState::first(OTHER, END)
     };
     assert_eq!(begin(expired(), true), BeginDecision::TakenOver(next));
     assert_eq!(begin(expired(), false), BeginDecision::Expired(unknown()));
     assert_eq!(begin(unknown(), true), BeginDecision::Unknown);
-    let released = live().release(TOKEN);
-    assert_eq!(
-        released.map(|attempt| begin(attempt, true)),
-        Ok(BeginDecision::TakenOver(next))
-    );
+    let after_release = live().release(TOKEN).map(|attempt| begin(attempt, true));
+    assert_eq!(after_release, Ok(BeginDecision::TakenOver(next)));
 }
 
 #[test]
@@ -74,10 +85,10 @@ fn only_the_current_token_may_act() {
         let stale = Err(Error::StaleToken);
         assert_eq!(attempt.finish(OTHER, RecordState::Completed), stale);
         let stale = Err(Error::StaleToken);
-        assert_eq!(attempt.checkpoint(OTHER, 200), stale);
-        assert_eq!(attempt.mark_unknown(OTHER, 100), stale);
+        assert_eq!(attempt.checkpoint(OTHER, END), stale);
+        assert_eq!(attempt.mark_unknown(OTHER, NOW), stale);
         assert_eq!(attempt.release(OTHER), stale);
-        assert_eq!(attempt.renew(OTHER, 200), None);
+        assert_eq!(attempt.renew(OTHER, END), None);
     }
     for attempt in [live(), expired(), unknown()] {
         for state in [RecordState::Completed, RecordState::Refused] {
@@ -87,23 +98,21 @@ fn only_the_current_token_may_act() {
     }
     for attempt in [live(), expired()] {
         let already_held = BeginDecision::AlreadyHeld(AttemptState {
-            lease_until: Some(200),
+            lease_until: Some(END),
             ..attempt
         });
-        assert_eq!(
-            attempt.begin(TOKEN, 200, false, &History::default(), 100),
-            already_held
-        );
+        let begun_again = attempt.begin(TOKEN, END, false, &History::default(), NOW);
+        assert_eq!(begun_again, already_held);
     }
 }
 
 #[test]
 fn the_worker_can_renew_checkpoint_and_finish() {
-    let renewed = attempt_in(RecordState::Pending, Some(200));
-    assert_eq!(live().renew(TOKEN, 200), Some(renewed));
-    assert_eq!(live().checkpoint(TOKEN, 200), Ok(renewed));
-    assert_eq!(unknown().checkpoint(TOKEN, 200), Ok(unknown()));
-    assert_eq!(live().mark_unknown(TOKEN, 100), Ok(unknown()));
+    let renewed = attempt_in(RecordState::Pending, Some(END));
+    assert_eq!(live().renew(TOKEN, END), Some(renewed));
+    assert_eq!(live().checkpoint(TOKEN, END), Ok(renewed));
+    assert_eq!(unknown().checkpoint(TOKEN, END), Ok(unknown()));
+    assert_eq!(live().mark_unknown(TOKEN, NOW), Ok(unknown()));
     assert_eq!(unknown().release(TOKEN), Err(Error::UnknownOutcome));
     for (state, event) in [
         (RecordState::Completed, AttemptEvent::Completed),
@@ -117,36 +126,34 @@ fn the_worker_can_renew_checkpoint_and_finish() {
 #[test]
 fn an_ended_attempt_does_not_change() {
     for attempt in finished_attempts() {
-        assert_eq!(
-            attempt.finish(TOKEN, RecordState::Completed),
-            Ok(Transition::AlreadyFinished)
-        );
-        let reconciled = reconcile_retry(attempt, None, 100);
+        let finished = attempt.finish(TOKEN, RecordState::Completed);
+        assert_eq!(finished, Ok(Transition::AlreadyFinished));
+        let reconciled = reconcile_retry(attempt, None, NOW);
         assert_eq!(reconciled, Ok(Transition::AlreadyFinished));
-        assert!(attempt.checkpoint(TOKEN, 200).is_err());
-        assert!(attempt.mark_unknown(TOKEN, 100).is_err());
+        assert!(attempt.checkpoint(TOKEN, END).is_err());
+        assert!(attempt.mark_unknown(TOKEN, NOW).is_err());
         assert!(attempt.release(TOKEN).is_err());
-        assert_eq!(attempt.renew(TOKEN, 200), None);
+        assert_eq!(attempt.renew(TOKEN, END), None);
     }
 }
 
 #[test]
 fn an_attempt_is_reconciled_only_after_its_lease() {
     let is_accepted = |attempt: AttemptState, expected| {
-        let transition = reconcile_retry(attempt, expected, 100);
+        let transition = reconcile_retry(attempt, expected, NOW);
         matches!(transition, Ok(Transition::Becomes(next, _)) if next.token.is_none())
     };
     assert!(is_accepted(unknown(), None));
     assert!(is_accepted(unknown(), Some(TOKEN)));
     assert!(is_accepted(expired(), None));
-    assert!(reconcile_retry(live(), None, 100).is_err());
+    assert!(reconcile_retry(live(), None, NOW).is_err());
     assert!(!is_accepted(unknown(), Some(OTHER)));
-    let Ok(Transition::Becomes(retried, _)) = reconcile_retry(unknown(), None, 100) else {
+    let Ok(Transition::Becomes(retried, _)) = reconcile_retry(unknown(), None, NOW) else {
         panic!("the first verdict must be accepted");
     };
     let history = history(&[Begun, ReconciledRetry]);
-    let second = retried.reconcile(ReconcileVerdict::Completed, None, false, &history, 100);
-    assert!(second.is_err(), "two operators cannot both win");
+    let accepts_second = accepts_verdict(retried, ReconcileVerdict::Completed, None, &history);
+    assert!(!accepts_second, "two operators cannot both win");
 }
 
 #[test]
@@ -158,7 +165,7 @@ fn a_malformed_attempt_becomes_unknown() {
     };
     let infinite = attempt_in(RecordState::Pending, Some(i64::MAX));
     for broken in [no_lease, no_token, infinite] {
-        let begun = broken.begin(OTHER, 200, true, &History::default(), 100);
+        let begun = broken.begin(OTHER, END, true, &History::default(), NOW);
         assert!(
             matches!(begun, BeginDecision::Expired(next) if next.state == RecordState::Unknown)
         );
@@ -216,26 +223,16 @@ fn the_history_decides_whether_a_released_attempt_may_run_again_or_be_abandoned(
             number,
             ..live().released()
         };
-        let begun = released.begin(OTHER, 200, false, &history, 100);
-        assert_eq!(
-            matches!(begun, BeginDecision::TakenOver(_)),
-            !may_have_acted,
-            "{events:?}"
-        );
-        let retried = released.reconcile(
-            ReconcileVerdict::Retry,
-            history.last_worker(),
-            false,
-            &history,
-            100,
-        );
-        assert_eq!(retried.is_ok(), may_have_acted, "{events:?}");
-        assert_eq!(
-            released.abandon(false, &history).is_some(),
-            may_abandon,
-            "{events:?}"
-        );
-        assert_eq!(released.abandon(true, &history), None);
+        let (is_repeatable, last_worker) = (false, history.last_worker());
+        let begun = released.begin(OTHER, END, is_repeatable, &history, NOW);
+        let runs_again = matches!(begun, BeginDecision::TakenOver(_));
+        assert_eq!(runs_again, !may_have_acted, "{events:?}");
+        // The verdict `retry` is accepted only if the attempt cannot run again without it.
+        let is_retried = accepts_verdict(released, ReconcileVerdict::Retry, last_worker, &history);
+        assert_eq!(is_retried, may_have_acted, "{events:?}");
+        let abandon = |has_checkpoint| released.abandon(has_checkpoint, &history);
+        assert_eq!(abandon(false).is_some(), may_abandon, "{events:?}");
+        assert_eq!(abandon(true), None);
         assert_eq!(live().abandon(false, &history), None);
     }
 }
@@ -243,19 +240,15 @@ fn the_history_decides_whether_a_released_attempt_may_run_again_or_be_abandoned(
 #[test]
 fn a_released_attempt_without_a_provider_call_accepts_the_verdict_completed_but_not_retry() {
     let (released, history) = (live().released(), history(&[Begun, Released]));
-    let reconcile = |verdict| released.reconcile(verdict, None, false, &history, 100);
-    assert!(reconcile(ReconcileVerdict::Completed).is_ok());
-    assert!(reconcile(ReconcileVerdict::Retry).is_err());
+    let accepts = |verdict| accepts_verdict(released, verdict, None, &history);
+    assert!(accepts(ReconcileVerdict::Completed));
+    assert!(!accepts(ReconcileVerdict::Retry));
 }
 
 #[test]
 fn only_a_final_verdict_that_passes_its_entry_id_replaces_the_verdict_retry() {
     let (released, history) = (live().released(), history(&[Begun, ReconciledRetry]));
-    let accepts = |verdict, expected| {
-        released
-            .reconcile(verdict, expected, false, &history, 100)
-            .is_ok()
-    };
+    let accepts = |verdict, expected| accepts_verdict(released, verdict, expected, &history);
     for verdict in [ReconcileVerdict::Completed, ReconcileVerdict::Refused] {
         assert!(accepts(verdict, Some(VERDICT)));
         assert!(!accepts(verdict, None) && !accepts(verdict, Some(TOKEN)));
@@ -268,7 +261,7 @@ fn only_a_final_verdict_that_passes_its_entry_id_replaces_the_verdict_retry() {
 fn the_verdict_abandoned_needs_a_release_without_a_provider_call_or_checkpoint() {
     let accepts = |state: AttemptState, has_checkpoint, last_event| {
         let (verdict, history) = (ReconcileVerdict::Abandoned, history(&[Begun, last_event]));
-        let transition = state.reconcile(verdict, None, has_checkpoint, &history, 100);
+        let transition = state.reconcile(verdict, None, has_checkpoint, &history, NOW);
         transition.is_ok()
     };
     assert!(accepts(live().released(), false, Released));
@@ -319,6 +312,7 @@ fn no_sequence_of_calls_lets_two_workers_act() {
                 2 => attempt.renew(token, until),
                 3 => attempt.checkpoint(token, until).ok(),
                 4 => match attempt.finish(token, RecordState::Refused) {
+                    // Finish only rarely, because a finished attempt accepts no more calls.
                     Ok(Transition::Becomes(next, _)) if random.below(8) == 0 => Some(next),
                     _ => None,
                 },
@@ -331,11 +325,8 @@ fn no_sequence_of_calls_lets_two_workers_act() {
             };
             let Some(next) = next else { continue };
             let case = format!("seed {seed}, step {step}: {attempt:?} became {next:?}");
-            let is_same_state = next.state == attempt.state;
-            assert!(
-                is_same_state || attempt.state.may_become(next.state),
-                "{case}"
-            );
+            let is_allowed = next.state == attempt.state || attempt.state.may_become(next.state);
+            assert!(is_allowed, "{case}");
             assert!(!attempt.state.is_final(), "{case}");
             let is_live = matches!(Lease::at(attempt.lease_until, now), Lease::Valid(_));
             let is_worker_call = (2..=6).contains(&action);
@@ -350,10 +341,8 @@ fn no_sequence_of_calls_lets_two_workers_act() {
             if next.token != attempt.token {
                 let is_new = next.token.is_none() || next.token == issued.last().copied();
                 assert!(is_new, "no token is issued twice: {case}");
-                assert!(
-                    next.token.is_none() || next.number > attempt.number,
-                    "{case}"
-                );
+                let has_higher_number = next.number > attempt.number;
+                assert!(next.token.is_none() || has_higher_number, "{case}");
             }
             attempt = next;
             if issued.len() > 200 {
