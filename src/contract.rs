@@ -109,7 +109,7 @@ impl Contract {
         json::with_member(&row, DEFAULT_VALUES, empty_object.node())
     }
 
-    /// Whether records store the whole request and compare it for plain equality.
+    /// Whether records store the whole request, and compare it without ignored paths or default values.
     pub fn stores_requests_plainly(&self) -> bool {
         self.comparison.is_plain() && self.keep_request == StorageMode::Whole
     }
@@ -119,7 +119,7 @@ impl Contract {
         self.transient_statuses.contains(&http_status)
     }
 
-    /// Whether an error with this SQLSTATE is stored as a business refusal.
+    /// Whether an effect's error with this SQLSTATE is stored as a business refusal, which retries then replay.
     pub fn saves_refusal(&self, sqlstate: &str) -> bool {
         // SQLSTATE classes 72 and F0 are server failures and are never stored. The CHECK constraint of
         // `operation_contract` still accepts them in `refusal_sqlstates`, so that old dumps can be restored.
@@ -236,6 +236,7 @@ mod tests {
                      \"keep_request\": \"digest\"}}') AS c"
                 ));
                 let row: serde_json::Value = serde_json::from_str(&row).expect("a row");
+                // The expected length is the server's own, from `EXTRACT(epoch ...)`.
                 let microseconds = query(&format!(
                     "SELECT trunc(EXTRACT(epoch FROM interval '{interval}') * 1000000)::text"
                 ));

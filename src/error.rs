@@ -81,6 +81,7 @@ fn build_report(
 }
 
 impl Error {
+    /// Sets the error's schema name and table name fields, like PostgreSQL's `errtable`.
     pub fn in_table(self, schema: &str, table: &'static str) -> Self {
         Error::Reported(Box::new(ErrorReport {
             schema: Some(schema.to_owned()),

@@ -26,12 +26,12 @@ impl Access {
         }
     }
 
-    /// Whether a grant of this access level also permits calls that require the level `other`.
-    fn includes(self, other: Access) -> bool {
-        match other {
+    /// Whether this level permits calls that need `required`. `Operate` includes `Support`, which includes `Read`.
+    fn includes(self, required: Access) -> bool {
+        match required {
             Access::Read => self != Access::Use,
             Access::Support => matches!(self, Access::Support | Access::Operate),
-            Access::Use | Access::Operate => self == other,
+            Access::Use | Access::Operate => self == required,
         }
     }
 }
@@ -65,7 +65,7 @@ pub fn permit(
         grant.access.includes(access)
             && match &grant.scopes {
                 Scopes::All => true,
-                Scopes::One(granted) => **granted == **scope,
+                Scopes::One(granted) => granted[..] == scope[..],
                 Scopes::Setting(name) => {
                     !scope.is_empty() && setting(name).is_some_and(|value| value == *scope)
                 }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scope_is_granted_bytewise_and_for_one_access() {
+    fn a_grant_permits_only_its_exact_scope_and_access_level() {
         assert_eq!(check(&[], Access::Use, b"7"), Err(Error::Scope));
         let seven = grant(Access::Use, Scopes::One(b"7".as_slice().into()));
         assert_eq!(check(&seven, Access::Use, b"7"), Ok(()));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_names_one_scope_and_fails_closed() {
+    fn a_setting_grants_only_the_scope_it_names_and_none_if_empty() {
         let tenant = grant(Access::Use, Scopes::Setting(c"app.tenant_id".into()));
         let check_with_setting = |scope: &str, value: Option<&str>| {
             let setting = |_: &CStr| value.map(|value| value.as_bytes().to_vec());

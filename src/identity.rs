@@ -238,6 +238,7 @@ pub struct OwnedIdentity {
 }
 
 impl OwnedIdentity {
+    /// Concatenates the three parts. The closures append the scope and the key, which avoids temporary strings.
     fn build(
         write_scope: impl FnOnce(&mut Vec<u8>),
         operation: Operation<'_>,
@@ -293,7 +294,7 @@ fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
     let mut uuid = [0; 16];
     let digits = text.iter().filter(|&&c| c != b'-');
     for (index, &c) in digits.enumerate() {
-        let digit = char::from(c).to_digit(16).filter(|_| index < 32)?;
+        let digit = char::from(c).to_digit(16).filter(|_| index < 32)?; // A UUID has 32 digits.
         uuid[index / 2] = uuid[index / 2] << 4 | digit as u8;
     }
     // Check the length and the positions of the hyphens by formatting the result again.

@@ -136,6 +136,7 @@ mod tests {
         let declarations = RELEASED_DECLARATIONS
             .lines()
             .filter(|line| !line.starts_with("--"));
+        // Also declare the functions of earlier releases, so that the comparison below covers their symbols.
         for (number, declaration) in declarations.enumerate() {
             declare_in_new_schema(declaration, &format!("released_{number}"));
         }
@@ -159,6 +160,7 @@ mod tests {
               WHERE l.lanname = 'c' AND p.prosrc LIKE 'idempotency%'",
         );
         assert_eq!(declared.unwrap_or_default(), exported.join("\n"));
+        // All releases must declare a symbol with the same result type, because one library serves them all.
         let conflicting_symbols = query_text(
             "SELECT string_agg(s.prosrc, ' ') \
                FROM (SELECT p.prosrc FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang \

@@ -111,8 +111,8 @@ impl Json<'static> {
     /// The `jsonb` value `null`. PostgreSQL stores a scalar as a one-element array, so the content is an array header
     /// with the scalar flag, followed by the `JEntry` of a null. A test compares it with the server's encoding.
     pub const fn null() -> Self {
-        const CONTAINER: [u8; 4] = 0x5000_0001_u32.to_ne_bytes();
-        const ENTRY: [u8; 4] = 0xC000_0000_u32.to_ne_bytes();
+        const CONTAINER: [u8; 4] = 0x5000_0001_u32.to_ne_bytes(); // JB_FARRAY | JB_FSCALAR | 1
+        const ENTRY: [u8; 4] = 0xC000_0000_u32.to_ne_bytes(); // JENTRY_HAS_OFF | JENTRY_ISNULL
         const CONTENT: [u8; 8] = [
             CONTAINER[0],
             CONTAINER[1],

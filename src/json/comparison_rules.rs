@@ -55,7 +55,7 @@ pub struct Comparison {
     ignored: Paths,
     /// The values assumed for missing members.
     defaults: Option<OwnedJson>,
-    /// The default values with the ignored paths removed. Only version 2 of the rules uses this.
+    /// `defaults` without the ignored paths. Set only for V2, which omits these values from a request.
     defaults_to_omit: Option<OwnedJson>,
 }
 
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_bound_to_its_identity() {
+    fn identities_with_the_same_concatenation_give_different_digests() {
         let value = parse("1");
         assert_ne!(
             digest::compute(View::new(value), &[b"a", b"b"]),

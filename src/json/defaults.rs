@@ -11,6 +11,7 @@ use crate::pg::memory::allocator;
 /// Whether `default` stands in for a member that the request lacks. This holds for every default except an object that
 /// contains only defaults for array elements (under `*`), because a missing array has no elements.
 pub fn is_implied(default: Node<'_>) -> bool {
+    // A leaf is any value but a non-empty object. `any_member` looks for one that is not under a `*`.
     let is_leaf = |node: Node<'_>| !matches!(node, Node::Object(object) if object.len() > 0);
     is_leaf(default) || any_member(default, |is_wildcard, value| !is_wildcard && is_leaf(value))
 }
@@ -46,7 +47,7 @@ mod tests {
     use crate::json::tests::parse;
 
     #[test]
-    fn only_defaults_for_array_elements_are_not_implied() {
+    fn a_default_fills_a_missing_member_unless_it_only_covers_array_elements() {
         for implied in ["1", "{}", r#"{"a": {"b": 1}}"#, r#"{"*": 1, "a": 1}"#] {
             assert!(is_implied(parse(implied)), "{implied}");
         }

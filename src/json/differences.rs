@@ -45,7 +45,7 @@ pub fn differences<'a>(root: &str, stored: View<'a>, incoming: View<'a>) -> Vec<
         let Some((path, remaining)) = search.stack.last_mut() else {
             break;
         };
-        // The next children that may differ: their path, the stored value and the incoming value.
+        // The next children that may differ: their path, the stored value (`a`) and the incoming value (`b`).
         let next = match remaining {
             Remaining::Elements(pairs) => pairs
                 .find(|(_, ((_, a), (_, b)))| a.equals_shallowly(b, depth) != Some(true))
@@ -128,6 +128,7 @@ impl<'a> Search<'a> {
         for key in added {
             self.report(DifferenceKind::Added, member_path(path, key));
         }
+        // The caller visits both the changed and the undecided keys, so return them as one list.
         for key in changed {
             allocator::push(&mut undecided, key);
         }

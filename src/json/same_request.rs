@@ -55,6 +55,7 @@ impl RecordedComparison {
     /// key, in that order.
     fn has_digest(&self, digest: &str, incoming: Node<'_>, identity: &[&[u8]]) -> bool {
         let mut identity = identity.to_vec();
+        // If the scope has been renamed, hash its original name, as the first call did.
         if let (Some(scope), Some(original)) = (identity.first_mut(), &self.digest_scope) {
             *scope = original.as_bytes();
         }
@@ -121,6 +122,7 @@ impl<'a> RecordedRequest<'a> {
         current: Option<&'r Comparison>,
     ) -> impl Iterator<Item = (View<'r>, View<'r>)> {
         let (recorded, whole, merged) = (&self.record.comparison, self.whole, &self.merged);
+        // The iterator is lazy, so the rules are merged only if the caller asks for the second pair.
         let current = current
             .into_iter()
             .filter(move |current| !current.is_plain() && *current != recorded)
@@ -177,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn storage_mode_nothing_is_recorded() {
+    fn a_record_that_stores_nothing_matches_any_request() {
         for (mode, matches_any_request) in [(Digest, false), (StorageMode::Nothing, true)] {
             let column = Comparison::default().to_column(mode, parse("{}"), &[b"s"]);
             let recorded = column.and_then(read_column);
@@ -239,6 +241,7 @@ mod tests {
             let stored = parse(r#"{"l":[1],"*":1}"#);
             RecordedRequest::new(record, Some(stored)).matches(parse(incoming), &[], None)
         };
+        // `*` is an ordinary key in version 1. In version 2 it is a wildcard, and never supplies a missing member.
         let incoming = r#"{"l":[2],"*":2}"#;
         assert!(!equal(r#"{"version":1,"ignored":["/l/*","/*"]}"#, incoming));
         assert!(equal(r#"{"version":2,"ignored":["/l/*","/*"]}"#, incoming));
@@ -275,11 +278,8 @@ mod tests {
             let record = read_column(record.expect("a rule")).expect("a version");
             let stored = (mode != Digest).then(|| parse(request));
             let recorded = RecordedRequest::new(record, stored);
-            assert_eq!(
-                recorded.matches(retry, &[], Some(&current)),
-                is_same,
-                "{mode:?}"
-            );
+            let is_match = recorded.matches(retry, &[], Some(&current));
+            assert_eq!(is_match, is_same, "{mode:?}");
         }
         let whole = || Some(parse(request));
         let plain = RecordedRequest::new(RecordedComparison::default(), whole());
@@ -313,6 +313,7 @@ mod tests {
             let request = r#"{"n":1,"l":[{"n":1}]}"#;
             let current = comparison(&[], Some(current));
             let recorded = RecordedRequest::new(original, Some(parse(request)));
+            // Whether the request still matches with `members` added to the object that the defaults apply to.
             let matches_with = |members: &str| {
                 let request = if old_defaults.contains('*') {
                     format!(r#"{{"n":1,"l":[{{"n":1{members}}}]}}"#)

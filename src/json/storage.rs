@@ -59,7 +59,7 @@ mod tests {
     fn a_long_text_is_truncated_at_a_character_boundary() {
         for (character, bytes) in [("x", 1), ("é", 2), ("€", 3), ("😀", 4)] {
             let text = character.repeat(MIN_REFUSAL_BYTES);
-            let [cut] = truncate_texts([format!("x{text}").as_bytes()], 1);
+            let [cut] = truncate_texts([format!("x{text}").as_bytes()], 1); // 1 is raised to the minimum.
             let cut = cut.expect("a cut text");
             let start = cut.strip_suffix(SUFFIX).expect("the mark");
             assert_eq!(start.replace(character, "").trim_start_matches('x'), "");

@@ -37,11 +37,13 @@ pub fn with_member(object: &OwnedJson, key: &str, value: Node<'_>) -> OwnedJson 
         writer.value(value);
         writer.end();
     });
+    // Merge the two objects by treating the new member as a default value of `object`.
     View::new(object.node())
         .with_defaults(Defaults::Add(member.node()))
         .to_json()
 }
 
+/// Writes `value` as `jsonb`, with each object's keys in the order that `jsonb` requires.
 fn write(value: &Value, writer: &mut Writer<'_>) {
     match value {
         Value::Null => writer.value(Node::Null),

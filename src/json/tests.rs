@@ -193,7 +193,7 @@ fn defaults_are_added_at_any_depth() {
 }
 
 #[test]
-fn deep_defaults_do_not_overflow() {
+fn deep_defaults_do_not_overflow_the_stack() {
     let defaults = nested(50_000, Some("a"), "1");
     let view = View::new(defaults).with_defaults(Defaults::Omit(defaults));
     assert!(equals_text(view.to_json().node(), "{}"));

@@ -203,7 +203,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Begins a container that the view may change, and returns its children. Writes any other value whole (`None`).
+    /// If the view may change this container, writes its start and returns the children that the caller must write.
+    /// Otherwise writes the whole value, and returns `None`.
     fn begin_writing(&self, writer: &mut Writer<'_>) -> Option<Children<'a>> {
         let may_change = !self.paths.is_empty() || !matches!(self.defaults, Defaults::None);
         match self.node {
@@ -224,8 +225,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// Whether a member is equivalent to its default value, and so can be omitted. `member` must be a view without
-/// defaults.
+/// Whether the member `key` means the same as its `default`, and so can be omitted. `member` must have no defaults.
 fn is_redundant<'a>(key: &[u8], member: &View<'a>, default: Node<'a>) -> bool {
     // A non-empty object is redundant if all its members are, so this closure accepts it provisionally and pushes its
     // members onto `stack` for the loop below.
@@ -278,6 +278,7 @@ impl<'a> Iterator for Children<'a> {
             if let Node::Array(_) = self.parent.node {
                 return Some((key, self.parent.element_view(index, actual?)));
             }
+            // Skip a member that an ignored path or an equal default removes.
             if let Some(member) = self.parent.member_view(key, actual, added) {
                 return Some((key, member));
             }
@@ -304,7 +305,7 @@ impl<'a, T: Clone, I: Iterator<Item = (&'a [u8], T)>> Iterator for MergeJoin<I> 
 
     fn next(&mut self) -> Option<Self::Item> {
         let order = match self.right.peek() {
-            None => Ordering::Less,
+            None => Ordering::Less, // `right` is exhausted, so take from `left`.
             Some((right_key, _)) => match self.left.peek() {
                 None => Ordering::Greater,
                 Some((left_key, _)) => key_order(left_key, right_key),

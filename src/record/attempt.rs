@@ -150,8 +150,7 @@ pub enum AttemptEvent {
     Retried,
     Completed,
     Refused,
-    /// An operator reconciled the attempt with `reconcile_attempt`. This and the next two variants are its three
-    /// verdicts.
+    /// This and the next two variants are the verdicts that an operator gave with `reconcile_attempt`.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,
@@ -216,8 +215,7 @@ pub struct HistoryEntry<'a> {
 }
 
 impl<'a> HistoryEntry<'a> {
-    /// Decodes a history row. Returns `None` for an unknown event, which a later version of the extension may have
-    /// written.
+    /// Decodes a history row. Returns `None` for a malformed row, or for an event that only a later version knows.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
         let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at), id] =
             row
@@ -317,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_of_thirty_days_is_still_honored() {
+    fn a_lease_is_valid_for_at_most_thirty_days() {
         let longest = 30 * 86_400_000_000;
         assert!(matches!(Lease::at(Some(longest), 0), Lease::Valid(_)));
         assert!(matches!(Lease::at(Some(longest + 1), 0), Lease::Missing));

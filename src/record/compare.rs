@@ -1,4 +1,5 @@
-//! Compares an incoming request with the request stored in a record.
+//! Compares an incoming request with the request stored in a record. The record's `comparison` column holds the rules
+//! for that, such as ignored paths, and is NULL if the whole request is stored and compared for equality.
 
 use crate::body;
 use crate::contract::Contract;
@@ -117,8 +118,8 @@ impl<'r, 'a> StoredComparison<'r, 'a> {
                     report,
                 ),
                 _ => {
-                    // At least one message has no content, so they match only if neither has. A `comparison` without a
-                    // stored message implies content, unless it says that the contract stored nothing to compare.
+                    // At least one message has no content, so they match only if neither has. The stored one had
+                    // content if it has a `comparison`, unless that says that the contract stored nothing to compare.
                     let is_same = message.is_none()
                         && stored.is_none()
                         && comparison.map_or(Ok(true), compares_nothing)?;
@@ -176,6 +177,7 @@ fn compares_nothing(comparison: Json<'_>) -> Result<bool> {
     Ok(read_comparison(comparison)?.matches_any_request())
 }
 
+/// Returns the paths at which the `message` arguments of two credits differ. `None` matches only `None`.
 fn compare_messages(stored: Option<Json<'_>>, incoming: Option<Json<'_>>) -> Vec<Difference> {
     match (stored, incoming) {
         (None, None) => vec![],

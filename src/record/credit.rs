@@ -1,8 +1,7 @@
-//! Converts between records and rows of `processed_message` (columns `account_id`, `amount`, `message`,
-//! `processed_at`).
+//! Converts between records and rows of `processed_message` (`account_id`, `amount`, `message`, `processed_at`).
 //!
-//! The table has no pending state: a row means that the credit was applied. Valid amounts are positive, so an amount
-//! of zero marks a tombstone.
+//! The table has no pending state: a row means that the credit was applied. Valid amounts are positive, so an amount of
+//! zero marks a tombstone, which remains of a purged or erased credit so that its ID cannot be used again.
 
 use crate::record::state::RecordState;
 use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};

@@ -89,7 +89,7 @@ impl<'a> Outcome<'a> {
     /// The outcome of a record, ignoring any lease. Use it for a record that is not pending, or that this transaction
     /// has reserved.
     pub fn from_record(record: &Record<'a>) -> Self {
-        // A visible pending record without an attempt is this transaction's own reservation.
+        // Only an attempt can commit a pending record, so any other is this transaction's own reservation.
         if record.state == RecordState::Pending && record.attempt.is_none() {
             return Outcome::acquired(record.created_at);
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stored_response_expires() {
+    fn only_a_stored_final_outcome_expires_after_its_retention() {
         let completed = Outcome::from_record(&attempt_record(RecordState::Completed, None));
         assert_eq!(completed.expires_at(Some(5)), Some(9 + 5));
         assert_eq!(completed.expires_at(None), None);

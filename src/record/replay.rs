@@ -16,7 +16,9 @@ pub enum ReplayVerdict<'a> {
     Replay(Outcome<'a>),
     /// The key was used with a different request, which differs at these paths.
     Mismatch(Vec<Difference>),
+    /// The key was canceled before any effect ran, so later requests with it are rejected.
     Abandoned,
+    /// The record was purged or erased, and only a tombstone remains.
     Gone,
     /// An attempt holds the key, and its lease has not expired.
     InProgress,
@@ -47,7 +49,7 @@ pub fn replay_one_of_many<'a>(
     now: i64,
 ) -> ReplayVerdict<'a> {
     decide(record, incoming, now, || {
-        Ok(stored.differs_from(incoming)?.then(Vec::new))
+        Ok(stored.differs_from(incoming)?.then(Vec::new)) // a mismatch with an empty list of paths
     })
 }
 
@@ -78,7 +80,7 @@ fn decide<'a>(
         return ReplayVerdict::Replay(Outcome::from_record(record));
     }
     match (record.state, record.attempt) {
-        // A visible pending record without an attempt is this transaction's own reservation.
+        // Only an attempt can commit a pending record, so any other is this transaction's own reservation.
         (RecordState::Pending, None) => ReplayVerdict::OwnEffect,
         (RecordState::Pending, Some(attempt))
             if matches!(Lease::at(attempt.lease_until, now), Lease::Valid(_)) =>

@@ -183,13 +183,9 @@ fn stored_body<'a>(
                 }
                 StorageMode::Digest | StorageMode::Nothing => None,
             };
-            let comparison = contract
-                .comparison
-                .to_column(mode, Node::from_json(body), identity);
-            (
-                request,
-                comparison.map(|column| jsonb::copy(memory, &column)),
-            )
+            let rules = &contract.comparison;
+            let column = rules.to_column(mode, Node::from_json(body), identity);
+            (request, column.map(|column| jsonb::copy(memory, &column)))
         }
         _ => (Some(body), None),
     }
@@ -260,7 +256,7 @@ mod tests {
     use pgrx::prelude::*;
 
     #[pg_test]
-    fn the_contract_limits_the_stored_body() {
+    fn a_body_is_stored_whole_unless_only_a_digest_is_kept() {
         let (memory, body) = (Memory::for_test(), Json::null());
         let stored = |keep_request| {
             let contract = Contract {
@@ -277,7 +273,7 @@ mod tests {
     }
 
     #[pg_test]
-    fn the_contract_limits_the_stored_refusal() {
+    fn refusal_texts_are_kept_dropped_or_truncated_by_contract() {
         let stored_lengths = |keep_response, content: &str| {
             let contract = Contract {
                 keep_response,

@@ -43,7 +43,7 @@ mod tests {
         }
     }
 
-    /// Encodes a request and result as a row of `table`, and decodes the row again.
+    /// Encodes a request and result as a row of `table` that was created at time 7, and decodes the row again.
     fn round_trip(
         table: RecordTable,
         request: &StoredRequest<'static>,
@@ -81,6 +81,7 @@ mod tests {
             (record.output.response, record.completed_at),
             (response, Some(7))
         );
+        // A debit's row has no state column, so its state depends only on whether it has a request and a response.
         let no_request = StoredRequest::NOTHING;
         let debit_state = |request, response| {
             let state = RecordState::Completed;
@@ -252,10 +253,8 @@ mod tests {
         let now = 100;
         let verdict =
             |state, attempt| replay(&new_record(state, attempt), &incoming_body(NUMBER), now);
-        assert_eq!(
-            verdict(RecordState::Pending, None),
-            ReplayVerdict::OwnEffect
-        );
+        let reserved = verdict(RecordState::Pending, None);
+        assert_eq!(reserved, ReplayVerdict::OwnEffect);
         let live = verdict(RecordState::Pending, attempt(Some(now + 1)));
         assert_eq!(live, ReplayVerdict::InProgress);
         for lease_until in [Some(now), None] {
@@ -289,6 +288,7 @@ mod tests {
         assert!(differs(incoming(1, 6, Some(json_number(1))), &credit));
         assert!(differs(incoming(1, 5, None), &credit));
         assert!(!differs(incoming(1, 5, None), &stored(Some(5), None)));
+        // A row without an amount, which the application inserted itself, is compared only by its account.
         let no_amount = stored(None, None);
         assert!(!differs(incoming(1, 6, Some(json_number(1))), &no_amount));
         assert!(differs(incoming(2, 6, None), &no_amount));
