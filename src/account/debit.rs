@@ -112,7 +112,7 @@ fn debit_or_replay<'a>(
                 refusal: None,
             },
             created_at,
-            completed_at: created_at,
+            completed_at: created_at, // A debit stores no separate completion time.
         },
     })
 }
@@ -156,6 +156,7 @@ impl<'a> DebitEffect<'a> {
         }
     }
 
+    /// Returns `{"balance": n}`, reusing the last response if its balance is the same.
     fn response(&self, store: &Store<'a>, balance: i64) -> Json<'a> {
         match self.cached_response.get() {
             Some((cached_balance, response)) if cached_balance == balance => response,
@@ -190,13 +191,8 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Json<'a>)> {
         let (account_id, amount) = (self.account_id, self.amount);
-        let balance = update_balance(
-            store,
-            RecordTable::Debits,
-            account_id,
-            amount,
-            Direction::Debit,
-        )?;
+        let direction = Direction::Debit;
+        let balance = update_balance(store, RecordTable::Debits, account_id, amount, direction)?;
         let result = self.completed_result(store, balance);
         Ok((Some(result), self.response(store, balance)))
     }

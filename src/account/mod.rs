@@ -13,8 +13,9 @@ fn filter_positive(amount: Option<i64>) -> Option<i64> {
     amount.filter(|&amount| amount > 0)
 }
 
-/// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden (that error
-/// names `table`), the balance is insufficient or overflows, or a trigger, rule or policy suppresses the update.
+/// Debits or credits an account, and returns the new balance. Fails if the account is missing or hidden by row
+/// security, the balance is insufficient or overflows, or a trigger, rule or policy suppresses the update. `table` is
+/// used only in the error for a missing account.
 fn update_balance(
     store: &Store<'_>,
     table: RecordTable,

@@ -10,9 +10,10 @@ use crate::store::Store;
 use core::time::Duration;
 use pgrx::pg_sys::Datum;
 
-/// Returns the expression that replaces a call, or a null pointer (`call.void()`) to keep it. A delegated call commits
-/// on its own, so a call must run here if it is part of a larger statement, or needs this session's settings or mode.
-/// So must a call with a NULL scope, which crashes Citus 14.0.1, or by a role that Citus cannot connect as.
+/// Returns the expression that replaces a call, or a null pointer (`call.void()`) to let Citus delegate it unchanged. A
+/// delegated call commits separately, so a call must run on this node if it is part of a larger statement, or needs
+/// this transaction's read-only mode, snapshot or settings. It must also run here if its scope is NULL, which crashes
+/// Citus 14.0.1, or if Citus cannot connect to other nodes as the caller's role.
 pub fn rewrite(call: &FunctionCall<'_>, planned: &PlannedCall<'_>) -> Result<Datum> {
     let must_run_here = !planned.is_top_level()
         || planned.has_null_scope()

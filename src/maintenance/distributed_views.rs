@@ -43,6 +43,7 @@ fn granted_scopes<'a>(caller: &CallerGrants, access: Access, memory: Memory<'a>)
             Scopes::One(scope) => scope.to_vec(),
             Scopes::Setting(name) => setting::value(name).unwrap_or_default(),
         };
+        // Keep the scope if this grant alone gives `access` to it.
         let only_this_grant = core::slice::from_ref(grant);
         if grant::permit(only_this_grant, access, || scope.clone(), setting::value).is_ok() {
             scopes.push(memory.text(&scope));

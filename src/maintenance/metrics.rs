@@ -18,7 +18,7 @@ fn idempotency_call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.rows(counter_rows(call)?.iter().map(Vec::as_slice)))
 }
 
-/// Returns the counters in the row format of the 0.3.0 view. That format has no `without_key` column, so that count is
+/// Returns the counters to a database that still has the 0.3.0 view, which has no `without_key` column. That count is
 /// returned as text in the last column, which otherwise gives the reason why the counters are unavailable.
 fn idempotency_counters(call: &FunctionCall<'_>) -> Result<Datum> {
     let mut rows = counter_rows(call)?;

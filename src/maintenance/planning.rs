@@ -41,7 +41,7 @@ fn warn_about_recheck(planned: &PlannedCall<'_>) {
         return;
     }
     let function = planned.function_name();
-    // On Citus, other functions have this support function too.
+    // On Citus, other functions have this support function too, but need no warning.
     if !matches!(function.as_str(), "accept_message" | "accept_position") {
         return;
     }

@@ -25,7 +25,7 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges expired records, with one transaction per batch.
+/// Purges expired records, with one transaction per batch. Stops early after `max_rows` or `time_limit` microseconds.
 ///
 /// Run SQL here only through the store, which purges as the table owner. The owner could redefine an object between
 /// transactions, so a statement that resolved its name as the caller would run the owner's code with the caller's
@@ -82,7 +82,7 @@ fn idempotency_offer_processor(call: &FunctionCall<'_>) -> Result<Datum> {
     Ok(call.value(Value::Bool(true)))
 }
 
-/// Purges at most `max_rows` expired records in the caller's transaction.
+/// Purges at most `max_rows` expired records in the caller's transaction, and returns their number.
 fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Result<Datum> {
     let max_rows = require_positive("max_rows", max_rows)?;
     let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
@@ -91,7 +91,7 @@ fn purge_idempotency_batch(call: &FunctionCall<'_>, max_rows: Option<i32>) -> Re
         let Some(purged) =
             call.in_temporary_context(|call| open_to_operate(call, None)?.purge(remaining, round))?
         else {
-            break;
+            break; // Each table is finished, or is locked by another purge.
         };
         remaining = remaining.saturating_sub(i32::try_from(purged).unwrap_or(i32::MAX));
     }
@@ -147,8 +147,7 @@ fn forget_request<'a>(
     Ok(call.value(Value::Bool(erased > 0)))
 }
 
-/// Opens the store. Fails with 42501 unless the caller has `operate` access to `scope`, or to every scope if it is
-/// `None`.
+/// Opens the store. Fails with 42501 unless the caller has `operate` access to `scope`, or to all scopes if `None`.
 fn open_to_operate<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<Store<'a>> {
     // `None` is checked as the empty string. No real scope is empty, so only a grant for every scope matches it.
     let scope = || scope.map_or_else(Vec::new, |scope| scope.bytes().to_vec());
@@ -182,6 +181,7 @@ fn open_erasure<'a>(call: &FunctionCall<'a>, scope: Option<Text<'a>>) -> Result<
 }
 
 impl Erasure<'_> {
+    /// Returns the validated operation and key. A debit's scope must be an account ID, and a credit's key a UUID.
     fn check_request<'a>(
         &self,
         operation: Option<Text<'a>>,

@@ -49,18 +49,14 @@ fn accept_messages<'a>(
     let (store, batch) = batch::open_batch(call, subscriber, message_ids, messages)?;
     let deadline = arguments::deadline_for(&batch.contract, wait_timeout)?;
     let decisions = accept_batch(&store, &batch, deadline)?;
-    let rows =
-        (1..)
-            .zip(&batch.deliveries)
-            .zip(decisions)
-            .map(|((ordinality, delivery), decision)| {
-                [
-                    Value::Bigint(ordinality),
-                    delivery.message_id.map_or(Value::Null, Value::Text),
-                    Value::Text(decision.name()),
-                ]
-            });
-    let rows = allocator::collect(rows);
+    let numbered = (1..).zip(&batch.deliveries).zip(decisions);
+    let rows = allocator::collect(numbered.map(|((ordinality, delivery), decision)| {
+        [
+            Value::Bigint(ordinality),
+            delivery.message_id.map_or(Value::Null, Value::Text),
+            Value::Text(decision.name()),
+        ]
+    }));
     Ok(call.rows(rows.iter().map(<[Value<'a>; 3]>::as_slice)))
 }
 

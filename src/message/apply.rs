@@ -75,10 +75,8 @@ pub fn apply<'a>(
         let is_invalid = |outcome: &MessageOutcome<'_>| {
             *outcome == MessageOutcome::Decided(MessageDecision::Failed)
         };
-        let first_invalid = outcomes
-            .iter()
-            .position(is_invalid)
-            .unwrap_or(outcomes.len());
+        let first_invalid = outcomes.iter().position(is_invalid);
+        let first_invalid = first_invalid.unwrap_or(outcomes.len());
         for outcome in &mut outcomes[first_invalid..] {
             if *outcome == MessageOutcome::Decided(MessageDecision::Accepted) {
                 *outcome = MessageOutcome::NotReached;
@@ -151,14 +149,13 @@ fn run_effect<'a>(
     while let Some(range) = search.next_range() {
         let start = range.start;
         let messages = &new_messages[range.clone()];
-        match memory::temporary(|scratch| run_range(store, scratch, subscriber, messages, effect))?
-        {
+        let result =
+            memory::temporary(|scratch| run_range(store, scratch, subscriber, messages, effect))?;
+        match result {
             RangeResult::Applied(responses) => {
                 // A set-based effect returns no responses, so pad the list with `None`.
-                let responses = responses
-                    .into_iter()
-                    .map(Some)
-                    .chain(core::iter::repeat(None));
+                let padding = core::iter::repeat(None);
+                let responses = responses.into_iter().map(Some).chain(padding);
                 for (&i, response) in indexes[range].iter().zip(responses) {
                     count::performed(Operation::Message, RecordState::Completed);
                     outcomes[i] = MessageOutcome::Applied(response);
@@ -248,7 +245,7 @@ fn run_range<'a>(
     messages: &[Delivery<'a>],
     effect: Oid,
 ) -> Result<RangeResult<'a>> {
-    let offset = Cell::new(None);
+    let running_index = Cell::new(None);
     // Prepare the effect outside the subtransaction. If its function was dropped or the caller lacks EXECUTE privilege,
     // the whole call must fail, not one message.
     let (function, signature) = lookup_effect(effect)?;
@@ -263,14 +260,11 @@ fn run_range<'a>(
         }
         EffectSignature::Single => {
             let responses = messages.iter().enumerate().map(|(i, delivery)| {
-                offset.set(Some(i));
+                running_index.set(Some(i));
                 // Track the message while its effect runs, so that `current_request` returns it.
-                let identity = Identity::message(subscriber, delivery.id());
-                unfinished::open(
-                    identity.to_owned(),
-                    ReservationKind::Running,
-                    transaction::subtransaction_id(),
-                );
+                let identity = Identity::message(subscriber, delivery.id()).to_owned();
+                let subtransaction = transaction::subtransaction_id();
+                unfinished::open(identity, ReservationKind::Running, subtransaction);
                 let response = effect.run(store.memory(), content(delivery));
                 unfinished::close_running();
                 response
@@ -286,7 +280,7 @@ fn run_range<'a>(
                 raised.rethrow()
             }
             Ok(RangeResult::Failed {
-                offset: offset.get(),
+                offset: running_index.get(),
                 outcome: failed_outcome(store, &sqlstate, &raised),
             })
         },

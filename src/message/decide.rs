@@ -1,4 +1,4 @@
-//! Decides which deliveries of a batch are new.
+//! Decides which deliveries of a batch are new. A delivery is one element of the batch; several can have the same ID.
 
 use crate::error::{Error, Result, INVALID_ARGUMENT};
 use crate::identity::{Identity, Operation};
@@ -61,6 +61,7 @@ pub fn decide_many<'a>(
     deadline: Deadline,
 ) -> Result<DecidedBatch> {
     let reserved = reserve_batch(store, batch, deadline)?;
+    // The caller discards duplicates, so a crash must not erase the records that made them duplicates.
     wait_until_durable(store, Operation::Message, deadline, Durability::Session)?;
     Ok(DecidedBatch {
         decisions: classify(batch, &reserved, store.now())?,
@@ -82,11 +83,11 @@ fn classify<'a>(
         errors,
     } = reserved;
     let (contract, subscriber, deliveries) = (&batch.contract, batch.subscriber, &batch.deliveries);
-    let comparisons = allocator::collect(
-        records
-            .iter()
-            .map(|record| Some(StoredComparison::new(&record.as_ref()?.request))),
-    );
+    // Prepare one comparison per record, so that its rules are parsed only once for all its deliveries.
+    let comparisons = allocator::collect(records.iter().map(|record| {
+        let record = record.as_ref()?;
+        Some(StoredComparison::new(&record.request))
+    }));
     let decide = |(i, delivery): (usize, &Delivery<'a>)| {
         let first = first_indexes[i];
         if errors[first].is_some() {

@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn failing_messages_are_isolated_and_the_rest_applied_in_order() {
         for is_identified in [true, false] {
-            // Try every subset of 12 messages.
+            // Try every subset of 12 messages as the failing ones: bit `n` says whether message `n` fails.
             for bits in 0_u32..1 << 12 {
                 let failing: Vec<usize> = (0..12).filter(|n| bits >> n & 1 == 1).collect();
                 let (applied, failed, _) = simulate(12, &failing, is_identified);
@@ -194,7 +194,7 @@ mod tests {
         let mut search = FailureSearch::new(100);
         for failed in 0..8 {
             assert_eq!(search.next_range(), Some(failed..100));
-            while search.record_failure(None).is_none() {}
+            while search.record_failure(None).is_none() {} // Bisect down to the first message.
         }
         for range in [8..9, 9..11, 11..15, 15..23] {
             assert_eq!(search.next_range(), Some(range));

@@ -125,7 +125,7 @@ impl<'a> CheckedRequest<'a> {
     }
 
     /// Returns the identity under which `reserve_request` would hold this key. A built-in operation cannot be reserved,
-    /// so unlike [`Self::identity`], this does not parse its scope or key, and the result matches no reservation.
+    /// so its scope and key are not parsed as in [`Self::identity`], and the result just matches no reservation.
     pub fn reservation_identity(&self) -> Result<Identity<'a>> {
         Ok(Identity::Request {
             scope: self.scope,
@@ -178,7 +178,7 @@ pub fn check_response(contract: &Contract, response: Json<'_>) -> Result<()> {
     body::check("response", response, contract.max_response_bytes)
 }
 
-/// Rejects an HTTP status that the contract lists as transient, because such a response must not be stored.
+/// Fails with `make_error` if the contract lists the HTTP status as transient: such a response must not be stored.
 pub fn require_final_status(
     contract: &Contract,
     http_status: i32,

@@ -52,7 +52,7 @@ pub fn check_first_call(
     }
 }
 
-/// Rejects an operation without a contract if `idempotency.unknown_operations` is `refuse`.
+/// Rejects an operation that has no row in `operation_contract`, if `idempotency.unknown_operations` is `refuse`.
 pub fn require_defined(contract: &Contract, operation: Operation<'_>) -> Result<()> {
     if !contract.defined && !operation.is_built_in() && settings::rejects_unknown_operations() {
         return Err(Error::undefined_operation(operation));

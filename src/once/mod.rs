@@ -1,5 +1,4 @@
-//! The steps that the SQL functions share: checking grants and arguments, reserving a key, running an effect and
-//! replaying.
+//! The steps that SQL functions share: checking grants and arguments, reserving a key, running an effect and replaying.
 
 pub mod arguments;
 pub mod count;

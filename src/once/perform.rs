@@ -113,8 +113,7 @@ pub fn once<'a, E: Effect<'a>>(
     call: &KeyedCall<'a>,
     effect: &E,
 ) -> Result<OnceResult<'a, E::Returned>> {
-    // An effect that has an account always updates that account's balance, so `call.account_id` can be passed as
-    // `updated_account`.
+    // `call.account_id` is the `updated_account`, because an effect that has an account always updates its balance.
     match reserve(store, call, || effect.predict(store), call.account_id)? {
         Reservation::Found(record) => {
             let verdict = call.evaluate(store, &record, Durability::Session)?;
@@ -170,8 +169,7 @@ pub enum Reservation<'a> {
 }
 
 /// Inserts a record for the key, or returns the existing one. The new record holds the result of `predict`, or is
-/// pending if that is `None`. `updated_account` is the account whose balance the call will update if it acquires the
-/// key.
+/// pending if that is `None`. `updated_account` is the account whose balance the caller updates after an insert.
 ///
 /// Fails with 55P03 if the deadline passes while another transaction holds the key, and with 40001 after [`MAX_TRIES`]
 /// conflicting inserts.
@@ -181,7 +179,7 @@ pub fn reserve<'a>(
     predict: impl Fn() -> Result<Option<RecordResult<'a>>>,
     updated_account: Option<i64>,
 ) -> Result<Reservation<'a>> {
-    if unfinished::has_any()
+    if unfinished::has_any() // avoids copying the identity in the common case
         && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Running)
     {
         return Err(Error::OwnEffect); // The key's own effect is making this call.
@@ -200,13 +198,12 @@ pub fn reserve<'a>(
         {
             return Err(Error::InProgress);
         }
-        first_call::check_first_call(call.contract.as_deref(), call.identity, &call.incoming)?;
+        let contract = call.contract.as_deref();
+        first_call::check_first_call(contract, call.identity, &call.incoming)?;
         let result = predict()?.unwrap_or(RecordResult::PENDING);
         let reserved = store.reserve(&NewRecord {
             identity: call.identity,
-            request: &call
-                .incoming
-                .to_stored(store.memory(), call.contract.as_deref()),
+            request: &call.incoming.to_stored(store.memory(), contract),
             result: &result,
             updated_account,
             deadline: call.deadline,

@@ -21,7 +21,7 @@ pub fn open_for_table<'a>(
 }
 
 /// Opens the store, which uses SQL until `Store::for_table` enables direct table access. Fails with 42501 unless the
-/// caller has `access` to the scope.
+/// caller has `access` to the scope, as the table owner always does. `scope` is called only if a grant needs it.
 pub fn open<'a>(
     call: &FunctionCall<'a>,
     access: Access,

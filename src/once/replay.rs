@@ -21,6 +21,7 @@ pub fn wait_until_durable(
     deadline: Deadline,
     durability: Durability,
 ) -> Result<()> {
+    // The store has noted the `xmin` of each record that it read, which identifies the commit to wait for.
     let xmins = store.take_xmins();
     if xmins.is_empty() {
         return Ok(());

@@ -1,5 +1,4 @@
-//! Builds the result of an effect, reduces it to the form that the contract stores, and compares it with a stored
-//! result.
+//! Builds an effect's result, reduces it to the form that the contract stores, and compares it with a stored result.
 
 use crate::contract::Contract;
 use crate::identity::Identity;
@@ -87,6 +86,7 @@ pub fn performed_outcome<'a>(result: RecordResult<'a>, created_at: Option<i64>) 
 /// Returns the outcome that a lookup reports. A pending record is reported as `acquired` if this transaction has
 /// reserved the key or is running its effect, and otherwise by the state of its attempt's lease at `now`.
 pub fn lookup_outcome<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
+    // `has_any` avoids copying the identity in the common case.
     if unfinished::has_any() && unfinished::held_as(&identity.to_owned()).is_some() {
         Outcome::from_record(record)
     } else {

@@ -84,13 +84,15 @@ impl Reservations {
         });
     }
 
+    /// Whether the latest mark in the undo log belongs to `subtransaction`.
+    fn has_last_mark(&self, subtransaction: SubTransactionId) -> bool {
+        let last = self.marks.last();
+        last.is_some_and(|mark| mark.subtransaction == subtransaction)
+    }
+
     /// Appends an event to the undo log, and sets a mark if it is the subtransaction's first.
     fn log_event(&mut self, event: ReservationEvent, subtransaction: SubTransactionId) {
-        let is_marked = self
-            .marks
-            .last()
-            .is_some_and(|mark| mark.subtransaction == subtransaction);
-        if !is_marked {
+        if !self.has_last_mark(subtransaction) {
             self.marks.push(SubtransactionMark {
                 subtransaction,
                 log_index: self.log.len(),
@@ -99,6 +101,7 @@ impl Reservations {
         self.log.push(event);
     }
 
+    /// Adds a reservation to `open` and to its reverse index, without writing to the undo log.
     fn add(&mut self, number: u64, identity: OwnedIdentity) {
         self.numbers
             .entry(identity.clone())
@@ -107,6 +110,7 @@ impl Reservations {
         self.open.insert(number, identity);
     }
 
+    /// Reverses [`Self::add`]. Returns the key of the reservation, or `None` if it was not open.
     fn remove(&mut self, number: u64) -> Option<OwnedIdentity> {
         let identity = self.open.remove(&number)?;
         if let Some(numbers) = self.numbers.get_mut(&identity) {
@@ -120,11 +124,8 @@ impl Reservations {
 
     /// Moves the key's latest open reservation to `finished`. Returns false if the key has no open reservation.
     fn finish(&mut self, identity: &OwnedIdentity, subtransaction: SubTransactionId) -> bool {
-        let number = self
-            .numbers
-            .get(identity)
-            .and_then(|numbers| numbers.last());
-        let Some(&number) = number else {
+        let numbers = self.numbers.get(identity);
+        let Some(&number) = numbers.and_then(|numbers| numbers.last()) else {
             return false;
         };
         self.preallocate();
@@ -136,6 +137,7 @@ impl Reservations {
         true
     }
 
+    /// Reverses a log entry: drops a reservation that was opened, or reopens one that was finished.
     fn undo(&mut self, event: ReservationEvent) {
         match event {
             ReservationEvent::Opened(number) => {
@@ -180,10 +182,7 @@ impl Reservations {
         let own_mark = self
             .marks
             .pop_if(|mark| mark.subtransaction == subtransaction);
-        let parent_is_marked = self
-            .marks
-            .last()
-            .is_some_and(|mark| mark.subtransaction == parent);
+        let parent_is_marked = self.has_last_mark(parent);
         if let Some(mark) = own_mark.filter(|_| !parent_is_marked) {
             self.marks.push(SubtransactionMark {
                 subtransaction: parent,
@@ -229,6 +228,7 @@ pub fn close_running() {
     RESERVATIONS.with_borrow_mut(|reservations| reservations.running.pop());
 }
 
+/// Whether this transaction has a running effect or an open reservation.
 pub fn has_any() -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.has_any())
 }

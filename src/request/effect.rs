@@ -70,12 +70,8 @@ impl<'a> UserEffect<'_, 'a> {
             let (response, http_status) =
                 split_status(store.memory(), (self.run)()?, self.http_status)?;
             arguments::check_response(contract, response)?;
-            Ok(finished_result(
-                RecordState::Completed,
-                response,
-                http_status,
-                store.now(),
-            ))
+            let state = RecordState::Completed;
+            Ok(finished_result(state, response, http_status, store.now()))
         };
         if !contract.save_refusals && contract.transient_statuses.is_empty() {
             return run_and_check().map(EffectEnd::Final);
@@ -86,7 +82,8 @@ impl<'a> UserEffect<'_, 'a> {
             }
             _ => Ok(result),
         };
-        // The second closure runs after the rollback, if the effect raised an error.
+        // An `Err` from the first closure rolls the effect back. If the effect raises an error instead, the second
+        // closure runs after the rollback, and turns the error into a refusal or rethrows it.
         let ended = subtransaction::run(
             || {
                 run_and_check()

@@ -76,6 +76,7 @@ fn idempotency_look<'a>(
     let expires_at =
         record.and_then(|record| Outcome::from_record(record).expires_at(contract.retention));
     let holder = match status.holder.transaction() {
+        // Report the top-level transaction, because a subtransaction's ID leaves `pg_locks` when it commits.
         Some(transaction) => Some(probe::topmost(transaction).into_inner().into()),
         // The column normally holds a transaction ID. For a transaction on another Citus node, it holds the negated
         // node ID instead.
@@ -112,7 +113,7 @@ fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
         }
     }
     let Some(record) = record else {
-        checked.check_key_length()?;
+        checked.check_key_length()?; // The contract's limit applies only to a key without a record.
         return Ok(None);
     };
     if !is_record_visible(checked, &record)? {
@@ -167,8 +168,7 @@ fn inspect<'a>(checked: &CheckedRequest<'a>) -> Result<KeyStatus<'a>> {
     })
 }
 
-/// Whether the caller may see a record. A record of `consume_once` is hidden if row security hides the credited
-/// account.
+/// Whether the caller may see a record. A credit of `consume_once` is hidden if row security hides its account.
 pub(super) fn is_record_visible(checked: &CheckedRequest<'_>, record: &Record<'_>) -> Result<bool> {
     match record.request {
         StoredRequest::Credit { account_id, .. } => {

@@ -31,6 +31,7 @@ fn idempotency_imported<'a>(
             let is_held = Value::Bool(is_held);
             [Value::Null, is_held, request, comparison, response]
         }
+        // Return a problem with this request instead of raising it, so that the caller can check the other requests.
         Err(error) if matches!(error.reason(), Some(INVALID_ARGUMENT | TRANSIENT_STATUS)) => {
             let problem = call.memory().text(error.report().message.as_bytes());
             let mut columns = [Value::Null; 5];

@@ -117,11 +117,8 @@ fn reserve<'a>(
         match crate::once::reserve(store, &call, || Ok(None), None)? {
             Reservation::Acquired { created_at, .. } => {
                 let identity = call.identity.to_owned();
-                unfinished::open(
-                    identity,
-                    ReservationKind::Reserved,
-                    transaction::subtransaction_id(),
-                );
+                let subtransaction = transaction::subtransaction_id();
+                unfinished::open(identity, ReservationKind::Reserved, subtransaction);
                 // If the reservation stays unfinished, the commit must fail before postgres_fdw commits remotely.
                 transaction::run_check_first();
                 return Ok(Outcome::acquired(created_at));

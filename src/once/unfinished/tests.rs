@@ -1,4 +1,5 @@
-//! Tests of reservation tracking across savepoints. They need no server.
+//! Tests of reservation tracking across savepoints. They need no server. Numbers are subtransaction IDs, and
+//! `subtransaction_ended(3, Some(2))` commits subtransaction 3 into its parent 2.
 
 use super::*;
 use crate::error::Error;
@@ -19,6 +20,10 @@ fn reserve(key: &str, subtransaction: SubTransactionId) {
     open(identity(key), ReservationKind::Reserved, subtransaction);
 }
 
+fn roll_back(subtransaction: SubTransactionId) {
+    subtransaction_ended(subtransaction, None);
+}
+
 #[test]
 fn only_an_unfinished_reservation_prevents_commit() {
     reserve("a", 1);
@@ -37,7 +42,7 @@ fn a_rollback_drops_new_reservations_and_reopens_finished_ones() {
     reserve("inner", 2);
     assert!(finish(&identity("outer"), 2));
     assert!(finish(&identity("inner"), 2));
-    subtransaction_ended(2, None);
+    roll_back(2);
     assert_eq!(held_as(&identity("outer")), Some(ReservationKind::Reserved));
     assert_eq!(held_as(&identity("inner")), None);
     assert!(!has_finished(&identity("inner")));
@@ -53,13 +58,10 @@ fn a_reopened_reservation_keeps_its_original_order() {
     assert!(finish(&identity("a"), 2));
     reserve("a", 2);
     assert!(finish(&identity("a"), 2));
-    subtransaction_ended(2, None);
+    roll_back(2);
     assert_eq!(check(), Err(Error::unfinished(2)));
-    assert_eq!(
-        current(),
-        Some(identity("later")),
-        "in the order of opening"
-    );
+    let last_opened = Some(identity("later"));
+    assert_eq!(current(), last_opened, "in the order of opening");
 }
 
 #[test]
@@ -67,7 +69,7 @@ fn a_committed_subtransaction_passes_reservations_to_its_parent() {
     reserve("a", 3);
     subtransaction_ended(3, Some(2));
     assert!(finish(&identity("a"), 2));
-    subtransaction_ended(2, None);
+    roll_back(2);
     assert_eq!(check(), Ok(()));
     assert_eq!(held_as(&identity("a")), None);
 }
@@ -79,25 +81,23 @@ fn a_rollback_includes_committed_child_subtransactions() {
     subtransaction_ended(3, Some(2));
     reserve("after", 2);
     assert!(finish(&identity("before"), 4));
-    subtransaction_ended(4, None);
-    assert_eq!(
-        held_as(&identity("before")),
-        Some(ReservationKind::Reserved)
-    );
-    subtransaction_ended(2, None);
+    roll_back(4);
+    let reopened = held_as(&identity("before"));
+    assert_eq!(reopened, Some(ReservationKind::Reserved));
+    roll_back(2);
     assert_eq!(check(), Ok(()));
 }
 
 #[test]
 fn a_running_effect_is_dropped_with_its_subtransaction() {
     open(identity("a"), ReservationKind::Running, 2);
-    subtransaction_ended(3, None);
+    roll_back(3);
     assert_eq!(held_as(&identity("a")), Some(ReservationKind::Running));
-    subtransaction_ended(2, None);
+    roll_back(2);
     assert_eq!(held_as(&identity("a")), None);
     open(identity("b"), ReservationKind::Running, 3);
     subtransaction_ended(3, Some(2));
-    subtransaction_ended(2, None);
+    roll_back(2);
     assert_eq!(held_as(&identity("b")), None);
 }
 
