@@ -235,7 +235,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
             identity.operation(),
             identity.request_key(),
         ];
-        let hmac_secret = self.store.secret(self.deadline)?;
+        let hmac_secret = self.store.hmac_secret(self.deadline)?;
         let key = provider_key::derive(&hmac_secret, &parts, replaced.map(Text::bytes));
         Ok(self.memory.text(key.as_bytes()))
     }

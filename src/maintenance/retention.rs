@@ -49,13 +49,13 @@ fn purge_idempotency(
         || time_limit.is_some_and(|limit| i128::from(transaction::clock() - started_at) >= limit);
     // `begin_purge` also merges the rows of `idempotency_late_transaction`. Give it a separate transaction, so that a
     // failing batch does not undo that work.
-    transaction::commit_and_begin();
+    transaction::commit_purge_step();
     let round = call.in_temporary_context(|call| open_to_operate(call, None)?.begin_purge())?;
     let (mut purged, mut last_notice_at) = (0, started_at);
     let notice_suffix = loop {
         let remaining = max_rows.map_or(i64::MAX, |limit| limit - purged);
         let batch_rows = i32::try_from(remaining).unwrap_or(i32::MAX).min(batch_size);
-        transaction::commit_and_begin();
+        transaction::commit_purge_step();
         let Some(batch_purged) = call
             .in_temporary_context(|call| open_to_operate(call, None)?.purge(batch_rows, round))?
         else {

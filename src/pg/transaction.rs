@@ -143,7 +143,7 @@ pub fn commit() {
 
 /// Commits, and begins the transaction for the next step of a purge. It uses READ COMMITTED, to avoid serialization
 /// failures, and asynchronous commit, because a later purge repeats any deletion that a crash has undone.
-pub fn commit_and_begin() {
+pub fn commit_purge_step() {
     commit();
     setting::set_local(c"transaction_isolation", c"read committed");
     setting::set_local(c"synchronous_commit", c"off");

@@ -27,9 +27,9 @@ impl Store<'_> {
             Direct::Done(()) => match self.heap.balance(account_id) {
                 Direct::Done(balance) => balance,
                 // `account` was altered during this call, so make no prediction.
-                Direct::Declined => None,
+                Direct::NeedsSql => None,
             },
-            Direct::Declined => self.balance_for_prediction(table, account_id)?,
+            Direct::NeedsSql => self.balance_for_prediction(table, account_id)?,
         };
         balance.map_or(Ok(None), |balance| direction.apply(balance, amount))
     }
@@ -49,7 +49,7 @@ impl Store<'_> {
         }
         match self.heap.peek_balance(account_id)? {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.select_balance(Action::Balance, account_id),
+            Direct::NeedsSql => self.select_balance(Action::Balance, account_id),
         }
     }
 
@@ -57,7 +57,7 @@ impl Store<'_> {
     pub fn balance(&self, account_id: i64) -> Result<Option<i64>> {
         match self.heap.balance(account_id) {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.select_balance(Action::Balance, account_id),
+            Direct::NeedsSql => self.select_balance(Action::Balance, account_id),
         }
     }
 
@@ -71,7 +71,7 @@ impl Store<'_> {
     ) -> Result<Option<i64>> {
         match self.heap.update_balance(account_id, amount, direction)? {
             Direct::Done(balance) => Ok(balance),
-            Direct::Declined => self.update_balance_by_sql(account_id, amount, direction),
+            Direct::NeedsSql => self.update_balance_by_sql(account_id, amount, direction),
         }
     }
 
@@ -80,7 +80,7 @@ impl Store<'_> {
     pub(super) fn check_foreign_key(&self, table: RecordTable, account_id: i64) -> Result<()> {
         let exists = match self.heap.lock_account_key(account_id)? {
             Direct::Done(exists) => exists,
-            Direct::Declined => self
+            Direct::NeedsSql => self
                 .select_balance(Action::LockAccountKey, account_id)?
                 .is_some(),
         };

@@ -50,7 +50,7 @@ impl<'a> Store<'a> {
         let was_absent = self.was_absent.take();
         match self.heap.reserve_attempt(new, &attempt, was_absent) {
             Direct::Done(created_at) => Ok(created_at),
-            Direct::Declined => self.reserve_attempt_by_sql(new, &attempt),
+            Direct::NeedsSql => self.reserve_attempt_by_sql(new, &attempt),
         }
     }
 
@@ -68,7 +68,7 @@ impl<'a> Store<'a> {
         let attempt = self.attempt_values(details);
         let change = || match self.heap.change_attempt(found.xmin, result, &attempt) {
             Direct::Done(is_changed) => Ok(is_changed),
-            Direct::Declined => self.change_attempt_by_sql(identity, found, result, &attempt),
+            Direct::NeedsSql => self.change_attempt_by_sql(identity, found, result, &attempt),
         };
         let timeout_error = || Self::fail_with_timeout(identity.operation());
         Self::with_deadline(deadline, change, timeout_error)
@@ -86,7 +86,7 @@ impl<'a> Store<'a> {
     pub fn has_history(&self, identity: Identity<'a>) -> Result<bool> {
         match self.heap.has_history(identity)? {
             Direct::Done(has_history) => Ok(has_history),
-            Direct::Declined => Ok(!self.history_by_sql(identity)?.is_empty()),
+            Direct::NeedsSql => Ok(!self.history_by_sql(identity)?.is_empty()),
         }
     }
 
@@ -100,16 +100,16 @@ impl<'a> Store<'a> {
         let values = self.history_values(entry, author);
         match self.heap.add_history(identity, &values)? {
             Direct::Done(()) => Ok(()),
-            Direct::Declined => self.add_history_by_sql(identity, &values),
+            Direct::NeedsSql => self.add_history_by_sql(identity, &values),
         }
     }
 
     /// Returns the HMAC secret from which the idempotency keys for external providers are derived, and creates it at
     /// first use. It is not cached: deleting its row sends no cache invalidation, yet must take effect immediately.
-    pub fn secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
-        match self.heap.secret()? {
+    pub fn hmac_secret(&self, deadline: Deadline) -> Result<[u8; 16]> {
+        match self.heap.hmac_secret()? {
             Direct::Done(secret) => Ok(secret),
-            Direct::Declined => self.secret_by_sql(deadline),
+            Direct::NeedsSql => self.hmac_secret_by_sql(deadline),
         }
     }
 }

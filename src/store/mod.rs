@@ -3,7 +3,7 @@
 //!
 //! The store has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and
 //! `spi` runs prepared statements everywhere else. Neither uses the other: `records`, `accounts` and `attempts` try
-//! direct access, and fall back to SQL if that returns `Direct::Declined`.
+//! direct access, and fall back to SQL if that returns `Direct::NeedsSql`.
 
 pub mod access_path;
 mod accounts;

@@ -142,7 +142,7 @@ impl<'a> Store<'a> {
         };
         let plan = |connection: &_| plans::lookup(connection, &self.installation, action, run_as);
         let execute = || {
-            Ok(citus::with_portable_times(|| {
+            Ok(citus::with_portable_timestamps(|| {
                 spi::execute(self.memory, plan, &run)
             })?)
         };

@@ -14,6 +14,6 @@ pub use metadata::{
     is_internal_session, local_group, local_shards, managed_tables, node_holding_key,
 };
 pub use remote_settings::{
-    force_synchronous_commit, has_lock_timeout, limit_remote_waits, with_portable_times,
+    force_synchronous_commit, has_lock_timeout, limit_remote_waits, with_portable_timestamps,
 };
 pub use transaction::atomically;

@@ -90,7 +90,7 @@ fn set_remotely(name: &str, value: &str) {
 /// Runs `f` with settings under which other nodes read timestamps correctly. Citus sends timestamps as text, in the
 /// session's `DateStyle` and `TimeZone`. The style is set to ISO. The time zone is set to UTC only if the server cannot
 /// read its offset, because triggers may depend on the time zone.
-pub fn with_portable_times<T>(f: impl FnOnce() -> T) -> T {
+pub fn with_portable_timestamps<T>(f: impl FnOnce() -> T) -> T {
     let iso = (c"DateStyle", c"ISO");
     // SAFETY: reads a backend-local variable.
     let is_iso = unsafe { pg_sys::DateStyle } as u32 == pg_sys::USE_ISO_DATES;

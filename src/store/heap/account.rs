@@ -26,18 +26,18 @@ impl HeapAccess<'_> {
     /// only in ACCESS SHARE mode, because a call must lock the record table before it locks `account` for writing.
     fn read_account(&self, account_id: i64) -> Direct<Option<AccountRow>> {
         let Some(open) = self.open_account(pg_sys::AccessShareLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let found = self.fetch_account(&open, account_id, Scan::ToEnd);
         self.account_handle.set(Some(open.handle));
         self.last_account.set(match found {
             Direct::Done(row) => row,
-            Direct::Declined => None,
+            Direct::NeedsSql => None,
         });
         found
     }
 
-    /// Looks up an account in the open table. Returns `Done(None)` if no row is visible, or `Declined` to require SQL.
+    /// Looks up an account in the open table. Returns `Done(None)` if no row is visible.
     fn fetch_account(
         &self,
         open: &OpenTable<'_>,
@@ -51,11 +51,11 @@ impl HeapAccess<'_> {
         match found.map(IndexLookup::row) {
             Direct::Done(Some(read_result)) => read_result.map(Some),
             Direct::Done(None) => Direct::Done(None),
-            Direct::Declined => Direct::Declined,
+            Direct::NeedsSql => Direct::NeedsSql,
         }
     }
 
-    /// Reads the TID and the balance of a fetched row. Leaves the row to SQL (`Declined`) if its balance is NULL.
+    /// Reads the TID and the balance of a fetched row. Returns `NeedsSql` if its balance is NULL.
     ///
     /// # Safety
     /// The slot holds a row of `account`.
@@ -73,7 +73,7 @@ impl HeapAccess<'_> {
                     tid: (*slot).tts_tid,
                     balance,
                 }),
-                _ => Direct::Declined,
+                _ => Direct::NeedsSql,
             }
         }
     }
@@ -93,20 +93,20 @@ impl HeapAccess<'_> {
     }
 
     /// Locks a record table for writing, and keeps it open for the insert that follows. Above READ COMMITTED, only
-    /// returns `Declined`, because there a call must not hold the index's lock while it waits for `account`.
+    /// returns `NeedsSql`, because there a call must not hold the index's lock while it waits for `account`.
     pub fn lock_for_writing(&self, table: RecordTable) -> Direct<()> {
         if transaction::uses_xact_snapshot() {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         }
         let Some(open) = self.open_record(table, pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         self.record_handle.set(Some(open.handle));
         Direct::Done(())
     }
 
     /// Reads the balance for a prediction, by direct access even if the rest of the call uses SQL. It is `None` if the
-    /// account is missing. Returns `Declined` if `account` was altered. The caller must have locked that table.
+    /// account is missing. Returns `NeedsSql` if `account` was altered. The caller must have locked that table.
     pub fn peek_balance(&self, account_id: i64) -> Result<Direct<Option<i64>>> {
         let account = self.installation.account()?.oid;
         Ok(match self.states.account(&self.installation)? {
@@ -119,7 +119,7 @@ impl HeapAccess<'_> {
                 });
                 lookup.map(|found| found.map(|row| row.balance))
             }
-            _ => Direct::Declined,
+            _ => Direct::NeedsSql,
         })
     }
 
@@ -136,11 +136,11 @@ impl HeapAccess<'_> {
         }
         // Leave a missing account to SQL, because a direct update needs the TID of a visible row.
         if !self.sees_account(account_id) {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         }
         transaction::prevent_if_read_only(c"UPDATE");
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         // If `open_account` waited for its lock, it has discarded the row that `sees_account` read. Then read it again.
         let found = match self.last_account.take() {
@@ -153,7 +153,7 @@ impl HeapAccess<'_> {
                 self.account_handle.set(Some(open.handle));
                 return Ok(Direct::Done(None));
             }
-            Direct::Declined => return Ok(Direct::Declined),
+            Direct::NeedsSql => return Ok(Direct::NeedsSql),
         };
         let result = loop {
             let Some(new_balance) = direction.apply(row.balance, amount)? else {
@@ -173,12 +173,12 @@ impl HeapAccess<'_> {
                     };
                     match latest.flatten() {
                         Some(Direct::Done(latest)) => row = latest,
-                        Some(Direct::Declined) => return Ok(Direct::Declined),
+                        Some(Direct::NeedsSql) => return Ok(Direct::NeedsSql),
                         None => break None,
                     }
                 }
                 UpdateResult::Deleted => break None,
-                UpdateResult::Unsupported => return Ok(Direct::Declined),
+                UpdateResult::Unsupported => return Ok(Direct::NeedsSql),
             }
         };
         self.account_handle.set(Some(open.handle));
@@ -195,21 +195,21 @@ impl HeapAccess<'_> {
     ) -> Result<Direct<Option<i64>>> {
         transaction::prevent_if_read_only(c"UPDATE");
         let Some(open) = self.open_account(pg_sys::RowExclusiveLock) else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         let Direct::Done(Some(mut row)) = self.fetch_account(&open, account_id, Scan::PastOwnRow)
         else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         let Ok(Some(new_balance)) = direction.apply(row.balance, amount) else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         // SAFETY: the row was just read from this table.
         match unsafe { write_balance(&open, &mut row, new_balance) } {
             UpdateResult::Done => Ok(Direct::Done(Some(new_balance))),
             UpdateResult::ConcurrentlyUpdated(_) => Err(serialization_failure("update")),
             UpdateResult::Deleted => Err(serialization_failure("delete")),
-            UpdateResult::Unsupported => Ok(Direct::Declined),
+            UpdateResult::Unsupported => Ok(Direct::NeedsSql),
         }
     }
 

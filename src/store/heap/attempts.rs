@@ -26,7 +26,7 @@ impl<'a> HeapAccess<'a> {
         self.attempt_tid.set(None);
         self.is_uncontended.set(false);
         let Some(open) = self.open_attempts(pg_sys::AccessShareLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         // SAFETY: the slot holds a row of this heap table, and the columns are this table's.
         let found = open.lookup(identity.key().values(), Scan::ToFirstRow, |slot| unsafe {
@@ -57,7 +57,7 @@ impl<'a> HeapAccess<'a> {
         was_absent: bool,
     ) -> Direct<Option<i64>> {
         let Some(open) = self.open_attempts(pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let created_at = transaction::clock();
         let mut row = open.columns.record_values(new, created_at);
@@ -85,10 +85,10 @@ impl<'a> HeapAccess<'a> {
         // `idempotency_record` in the meantime, which changes every TID.
         let tid = self.attempt_tid.take();
         let Some(tid) = tid.filter(|_| self.installation.is_current()) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let Some(open) = self.open_attempts(pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let mut row = open
             .columns
@@ -108,7 +108,7 @@ impl<'a> HeapAccess<'a> {
     /// Whether a key has a history entry.
     pub fn has_history(&self, identity: Identity<'a>) -> Result<Direct<bool>> {
         let open = self.open_auxiliary(self.installation.history()?, pg_sys::AccessShareLock);
-        Ok(open.map_or(Direct::Declined, |open| {
+        Ok(open.map_or(Direct::NeedsSql, |open| {
             let found = open.lookup(identity.key().values(), Scan::ToFirstRow, |_| ());
             found.map(|found| found.row().is_some())
         }))
@@ -118,7 +118,7 @@ impl<'a> HeapAccess<'a> {
     pub fn add_history(&self, identity: Identity<'a>, values: &[Value<'a>]) -> Result<Direct<()>> {
         let history = self.installation.history()?;
         let Some(open) = self.open_auxiliary(history, pg_sys::RowExclusiveLock) else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         let entry_id = Value::Uuid(self.memory.uuid(random::uuid()));
         let key = [identity.key().values(), &[entry_id]].concat();
@@ -128,8 +128,8 @@ impl<'a> HeapAccess<'a> {
         Ok(Direct::Done(()))
     }
 
-    /// Reads the HMAC secret for provider keys, its table's only row. Returns `Declined` if SQL must read or create it.
-    pub fn secret(&self) -> Result<Direct<[u8; 16]>> {
+    /// Reads the HMAC secret for provider keys, its table's only row. Returns `NeedsSql` if SQL must read or create it.
+    pub fn hmac_secret(&self) -> Result<Direct<[u8; 16]>> {
         let open = self.open_auxiliary(self.installation.secret_table()?, pg_sys::AccessShareLock);
         let found = open.map(|open| {
             // SAFETY: the slot holds a row of this table.
@@ -138,11 +138,11 @@ impl<'a> HeapAccess<'a> {
             })
         });
         let Some(Direct::Done(IndexLookup::Row(row))) = found else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         Ok(match row[..] {
             [Value::Uuid(secret)] => Direct::Done(*secret),
-            _ => Direct::Declined,
+            _ => Direct::NeedsSql,
         })
     }
 

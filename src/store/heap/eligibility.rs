@@ -200,7 +200,7 @@ pub fn read(relation: TableRef) -> TableState {
         .into_iter()
         .find(|layout| layout.name == relation.name);
     let state = with_catalog(relation, |table| {
-        if let Some(obstacle) = table.obstacles().into_iter().next() {
+        if let Some(obstacle) = table.direct_access_obstacles().into_iter().next() {
             return TableState::Altered(obstacle);
         }
         let numbers = match layout {
@@ -225,7 +225,7 @@ pub fn changes(
     original: &[TableObject],
 ) -> Vec<String> {
     let changes = with_catalog(relation, |table| {
-        let mut changes = table.obstacles();
+        let mut changes = table.direct_access_obstacles();
         changes.extend(layout::differences(&table.objects(foreign_key), original));
         changes
     });

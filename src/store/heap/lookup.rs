@@ -48,7 +48,7 @@ impl<T> IndexLookup<T> {
 
 impl OpenTable<'_> {
     /// Looks up `key`, a complete primary key or its leading columns, with the snapshot that a new statement would get.
-    /// Passes the first visible row to `read`. Above READ COMMITTED, returns `Declined`, so that the caller uses SQL,
+    /// Passes the first visible row to `read`. Above READ COMMITTED, returns `NeedsSql`, so that the caller uses SQL,
     /// if the index is too new for the snapshot, or if a scan as far as `extent` finds a second visible row.
     pub fn lookup<T>(
         &self,
@@ -59,7 +59,7 @@ impl OpenTable<'_> {
         let (table, index) = (self.table(), self.index());
         let uses_xact_snapshot = transaction::uses_xact_snapshot();
         if uses_xact_snapshot && self.is_index_too_new() {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         }
         // SAFETY: the snapshot stays active until the scan and the slot are freed, and the slot pins its page while
         // `read` runs. The keys are in the order of the index columns. The guarded closures own nothing that needs
@@ -84,7 +84,7 @@ impl OpenTable<'_> {
                 (slot, found, has_two_rows)
             });
             let result = if has_two_rows {
-                Direct::Declined
+                Direct::NeedsSql
             } else {
                 Direct::Done(found.map(|()| read(slot)))
             };

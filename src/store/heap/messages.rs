@@ -19,7 +19,7 @@ impl<'a> HeapAccess<'a> {
     ) -> Direct<Vec<IndexLookup<(Row<'a>, u32)>>> {
         self.absent_ids.take(); // Discards the result of the previous lookup.
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::AccessShareLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let key = |&message_id: &Text<'a>| Identity::message(subscriber, message_id).key();
         let keys = allocator::collect(message_ids.iter().map(key));
@@ -57,7 +57,7 @@ impl<'a> HeapAccess<'a> {
         messages: impl Iterator<Item = NewMessage<'a>>,
     ) -> Direct<Vec<NewMessage<'a>>> {
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let insert = |message: &NewMessage<'a>| {
             let row = message_values(&open, subscriber, message);
@@ -73,7 +73,7 @@ impl<'a> HeapAccess<'a> {
     /// waits for a key, and stops after the first conflict.
     pub fn reserve_many(&self, new: &NewMessages<'_, 'a>) -> Direct<Vec<bool>> {
         let Some(open) = self.open_record(RecordTable::Messages, pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let mut inserted = allocator::with_capacity(new.messages.len());
         for message in new.messages {

@@ -27,10 +27,10 @@ pub struct InsertedRecord {
 }
 
 impl<'a> HeapAccess<'a> {
-    /// Inserts a record without waiting for its key. If the key is taken, returns `Declined`, so that SQL handles it.
+    /// Inserts a record without waiting for its key. If the key is taken, returns `NeedsSql`, so that SQL handles it.
     pub fn insert_new_key(&self, new: &NewRecord<'_, 'a>) -> Direct<InsertedRecord> {
         let Some(open) = self.open_record(new.identity.table(), pg_sys::RowExclusiveLock) else {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         };
         let created_at = late_commit::now();
         let row = open.columns.record_values(new, created_at);
@@ -46,7 +46,7 @@ impl<'a> HeapAccess<'a> {
         };
         open.handle.close_and_unlock_index();
         if !is_inserted {
-            return Direct::Declined;
+            return Direct::NeedsSql;
         }
         Direct::Done(InsertedRecord {
             created_at,
@@ -58,7 +58,7 @@ impl<'a> HeapAccess<'a> {
     /// snapshot cannot see has deleted the row, changed its ID, or updated it under `FOR UPDATE`.
     pub fn lock_account_key(&self, account_id: i64) -> Result<Direct<bool>> {
         let Some(open) = self.open_account(pg_sys::RowShareLock) else {
-            return Ok(Direct::Declined);
+            return Ok(Direct::NeedsSql);
         };
         // SAFETY: the slot holds a row.
         let read_tid = |slot: *mut pg_sys::TupleTableSlot| unsafe { (*slot).tts_tid };
@@ -68,7 +68,7 @@ impl<'a> HeapAccess<'a> {
         let tid = match found {
             Direct::Done(IndexLookup::Row(tid)) => tid,
             Direct::Done(_) => return Ok(Direct::Done(false)),
-            Direct::Declined => return Ok(Direct::Declined),
+            Direct::NeedsSql => return Ok(Direct::NeedsSql),
         };
         let account = self.installation.account()?.oid;
         // SAFETY: the table stays locked, and the transaction's snapshot keeps the row at its TID.

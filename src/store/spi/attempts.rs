@@ -265,7 +265,7 @@ impl<'a> Store<'a> {
 
     /// Reads the HMAC secret for provider keys. If it is missing, inserts it and reads again. Fails with 40001 if it is
     /// still missing.
-    pub(in crate::store) fn secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
+    pub(in crate::store) fn hmac_secret_by_sql(&self, deadline: Deadline) -> Result<[u8; 16]> {
         let table = self.installation().secret_table()?;
         for _ in 0..2 {
             let rows = locks::without_index_locks(table.oid, || {
