@@ -11,7 +11,7 @@ pub const MAX_LEASE: i64 = MAX_LEASE_DAYS * 86_400_000_000;
 
 /// The effective settings of an operation. Sizes are in bytes, and intervals in microseconds.
 ///
-/// Each field is named after a column of `operation_contract`, which `sql/src/contract/contracts.sql` documents. A
+/// Most fields are named after a column of `operation_contract`, which `sql/src/contract/contracts.sql` documents. A
 /// field keeps its default if the column is NULL, or does not exist in the installed version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]

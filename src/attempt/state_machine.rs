@@ -1,6 +1,6 @@
 //! The state transitions of an attempt. This module does not call the server: the current time is an argument.
 //!
-//! Only the holder of the current token may act on an attempt. The lease only determines when another caller may take
+//! A worker may change an attempt only with the current token. The lease only determines when another caller may take
 //! the attempt over, so a worker whose lease has expired may still finish it before a takeover. The caller stores a
 //! transition by compare-and-set against the state from which it was computed.
 //!

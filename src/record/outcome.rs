@@ -35,7 +35,7 @@ impl ReportedState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outcome<'a> {
     pub state: ReportedState,
-    /// Whether an earlier call performed the effect.
+    /// Whether an earlier call finished the record.
     pub replayed: bool,
     pub output: EffectOutput<'a>,
     /// When the record was created, or `None` if the call stored no record.
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_stored_final_outcome_expires_after_its_retention() {
+    fn only_a_stored_response_has_an_expiration_time() {
         let completed = Outcome::from_record(&attempt_record(RecordState::Completed, None));
         assert_eq!(completed.expires_at(Some(5)), Some(9 + 5));
         assert_eq!(completed.expires_at(None), None);

@@ -24,7 +24,7 @@ use pgrx::pg_sys::ACL_SELECT;
 
 impl<'a> Store<'a> {
     /// Returns a lookup's row without its last column, `xmin`, which it passes to [`Store::note_xmin`].
-    fn strip_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
+    fn note_and_strip_xmin<'r>(&self, row: &'r [Value<'a>]) -> &'r [Value<'a>] {
         let [columns @ .., xmin] = row else {
             return row;
         };
@@ -183,7 +183,7 @@ impl<'a> Store<'a> {
         let key = identity.key();
         let action = Action::Find(layout.table);
         let mut found = self.read_records(action, layout, key.values(), &types)?;
-        let decode = |row: Row<'a>| rows::read(layout.table, self.strip_xmin(&row));
+        let decode = |row: Row<'a>| rows::read(layout.table, self.note_and_strip_xmin(&row));
         found.pop().map(decode).transpose()
     }
 

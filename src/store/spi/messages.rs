@@ -30,7 +30,7 @@ impl<'a> Store<'a> {
         let mut by_id = HashMap::new();
         allocator::reserve(|| by_id.try_reserve(rows.len()));
         for row in &rows {
-            if let [Value::Text(message_id), record @ ..] = self.strip_xmin(row) {
+            if let [Value::Text(message_id), record @ ..] = self.note_and_strip_xmin(row) {
                 by_id.insert(message_id.bytes(), rows::read(layout.table, record)?);
             }
         }

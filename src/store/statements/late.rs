@@ -123,10 +123,10 @@ impl LateColumns {
 const VISIBLE_AT: &str =
     "CASE WHEN $2 IS NOT NULL THEN GREATEST($2, pg_catalog.clock_timestamp()) END";
 
-/// Returns the statement that adds a transaction to `idempotency_late_transaction`: the range of its transaction and
-/// subtransaction IDs (`$1`), and the time when its records became visible (`$2`). The range is split into separate
-/// rows at multiples of 2^31, so that no row spans a transaction ID wraparound. With `has_periods`, it also stores the
-/// start time, capped at the earliest record timestamp (`$3`) in case the clock has stepped back.
+/// Returns the statement that adds a transaction to `idempotency_late_transaction`. `$1` lists its ID and those of its
+/// subtransactions, separated by commas. A row stores the lowest and, if it differs, the highest ID in one block of
+/// 2^31, so that it never spans a wraparound. `$2` is when the records became visible. With `has_periods`, the row also
+/// has the start time, capped at the earliest record timestamp (`$3`) in case the clock has stepped back.
 pub fn insert(schema: &str, has_periods: bool) -> Statement {
     let schema = quoted(schema);
     let (start_column, start) = if has_periods {
