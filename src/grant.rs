@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_permits_only_its_exact_scope_and_access_level() {
+    fn a_use_grant_permits_only_its_exact_scope_and_access_level() {
         assert_eq!(check(&[], Access::Use, b"7"), Err(Error::Scope));
         let seven = grant(Access::Use, Scopes::One(b"7".as_slice().into()));
         assert_eq!(check(&seven, Access::Use, b"7"), Ok(()));

@@ -25,7 +25,7 @@ sql_functions! {
 /// The time between two progress notices of a purge, in microseconds.
 const PROGRESS_INTERVAL: i64 = 10_000_000;
 
-/// Purges expired records, with one transaction per batch. Stops early after `max_rows` or `time_limit` microseconds.
+/// Purges expired records, with one transaction per batch. Stops after `max_rows` rows or `time_limit` microseconds.
 ///
 /// Run SQL here only through the store, which purges as the table owner. The owner could redefine an object between
 /// transactions, so a statement that resolved its name as the caller would run the owner's code with the caller's

@@ -106,7 +106,7 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         // SAFETY: ExecutorRun has completed, and the statement's tables stay open until ExecutorEnd.
         let triggers = unsafe { deferrable_triggers(query) };
         // A statement without deferrable triggers needs no check. If it is nested in a restricted statement
-        // (`RunsAs::Restricted`), it still takes the path below, which lifts that restriction.
+        // (`RunsAs::Restricted`), it still takes the path below, which lifts that restriction for the same user.
         if triggers.is_empty() && RUNS_AS.get() == RunsAs::Switched {
             return finish();
         }
@@ -123,8 +123,8 @@ unsafe extern "C-unwind" fn finish_guarded(query: *mut QueryDesc) {
         } else {
             context
         };
-        // A flag that is still set was not set here. The `roles` module sets it if the caller has privileges that the
-        // owner lacks. It must then stay set in inner statements too, so it is not recorded as `Restricted`.
+        // A flag that is still set rejects every deferred trigger. Usually `roles` has set it, because the caller has
+        // privileges that the owner lacks. It is not recorded as `Restricted`, so no inner statement clears it.
         let caller_outranks_owner = base_context & restricted_flag != 0;
         let all_have_search_path = triggers.iter().all(|trigger| trigger.has_search_path);
         let (runs_as, new_context) = if all_have_search_path || caller_outranks_owner {

@@ -150,7 +150,7 @@ pub enum AttemptEvent {
     Retried,
     Completed,
     Refused,
-    /// This and the next two variants are the verdicts that an operator gave with `reconcile_attempt`.
+    /// This and the next two variants are verdicts of `reconcile_attempt`. Its verdict `abandoned` uses `Abandoned`.
     ReconciledCompleted,
     ReconciledRefused,
     ReconciledRetry,

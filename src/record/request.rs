@@ -256,7 +256,7 @@ mod tests {
     use pgrx::prelude::*;
 
     #[pg_test]
-    fn a_body_is_stored_whole_unless_only_a_digest_is_kept() {
+    fn a_body_is_stored_whole_or_as_a_digest_by_contract() {
         let (memory, body) = (Memory::for_test(), Json::null());
         let stored = |keep_request| {
             let contract = Contract {

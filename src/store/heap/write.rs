@@ -42,8 +42,9 @@ pub unsafe fn insert(
     let is_inserted = loop {
         pg_sys::check_for_interrupts!();
         if !was_absent {
-            waited = true; // The check below does not report whether it waited, so assume that it does.
-                           // SAFETY: the caller guarantees the lock, and that the columns fit.
+            // The check below does not report whether it waited, so assume that it does.
+            waited = true;
+            // SAFETY: the caller guarantees the lock, and that the columns fit.
             if !unsafe { contention::is_key_free(open, columns) } {
                 break false;
             }
