@@ -22,12 +22,10 @@ impl<'a> Store<'a> {
         let rows = locks::without_index_locks(relation.oid, || {
             self.run_with_xmin(relation, Action::Position, &primary_key(stream), &types)
         })?;
-        Ok(rows
-            .first()
-            .and_then(|row| match *self.note_and_strip_xmin(row) {
-                [Value::Bigint(position)] => Some(position),
-                _ => None,
-            }))
+        match rows.first().map(|row| self.note_and_strip_xmin(row)) {
+            Some([Value::Bigint(position)]) => Ok(Some(*position)),
+            _ => Ok(None),
+        }
     }
 
     /// If another transaction is advancing the stream's position, waits for it. Counts a timeout in the metrics.
