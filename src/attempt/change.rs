@@ -242,8 +242,7 @@ impl<'s, 'a> AttemptStore<'s, 'a> {
 
     /// Fails with 55000 if this transaction has an unfinished reservation or a running effect for the key.
     pub fn require_not_reserved(&self) -> Result<()> {
-        // `has_any` avoids copying the identity in the common case.
-        if unfinished::has_any() && unfinished::held_as(&self.identity.to_owned()).is_some() {
+        if unfinished::held_as(self.identity).is_some() {
             return Err(Error::OwnEffect);
         }
         Ok(())

@@ -179,9 +179,7 @@ pub fn reserve<'a>(
     predict: impl Fn() -> Result<Option<RecordResult<'a>>>,
     updated_account: Option<i64>,
 ) -> Result<Reservation<'a>> {
-    if unfinished::has_any() // avoids copying the identity in the common case
-        && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Running)
-    {
+    if unfinished::held_as(call.identity) == Some(ReservationKind::Running) {
         return Err(Error::OwnEffect); // The key's own effect is making this call.
     }
     call.require_visible_account(store)?;

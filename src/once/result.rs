@@ -86,8 +86,7 @@ pub fn performed_outcome<'a>(result: RecordResult<'a>, created_at: Option<i64>) 
 /// Returns the outcome that a lookup reports. A pending record is reported as `acquired` if this transaction has
 /// reserved the key or is running its effect, and otherwise by the state of its attempt's lease at `now`.
 pub fn lookup_outcome<'a>(identity: Identity<'a>, record: &Record<'a>, now: i64) -> Outcome<'a> {
-    // `has_any` avoids copying the identity in the common case.
-    if unfinished::has_any() && unfinished::held_as(&identity.to_owned()).is_some() {
+    if unfinished::held_as(identity).is_some() {
         Outcome::from_record(record)
     } else {
         Outcome::from_record_at(record, now)

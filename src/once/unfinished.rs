@@ -8,7 +8,7 @@
 //! of the number of other open reservations.
 
 use crate::error::{Error, Result};
-use crate::identity::OwnedIdentity;
+use crate::identity::{Identity, OwnedIdentity};
 use crate::pg::memory::allocator;
 use core::cell::RefCell;
 use core::mem::ManuallyDrop;
@@ -229,18 +229,23 @@ pub fn close_running() {
 }
 
 /// Whether this transaction has a running effect or an open reservation.
-pub fn has_any() -> bool {
+fn has_any() -> bool {
     RESERVATIONS.with_borrow(|reservations| reservations.has_any())
 }
 
 /// Returns how this transaction holds the key, or `None` if it has no running effect or open reservation for it.
-pub fn held_as(identity: &OwnedIdentity) -> Option<ReservationKind> {
+pub fn held_as(identity: Identity<'_>) -> Option<ReservationKind> {
+    // Most calls run with nothing held, and need not copy the identity.
+    if !has_any() {
+        return None;
+    }
+    let identity = identity.to_owned();
     RESERVATIONS.with_borrow(|reservations| {
-        let has_identity = |running: &RunningEffect| running.identity == *identity;
+        let has_identity = |running: &RunningEffect| running.identity == identity;
         if reservations.running.iter().any(has_identity) {
             Some(ReservationKind::Running)
         } else {
-            let is_reserved = reservations.numbers.contains_key(identity);
+            let is_reserved = reservations.numbers.contains_key(&identity);
             is_reserved.then_some(ReservationKind::Reserved)
         }
     })

@@ -54,7 +54,7 @@ fn abandon_durably<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Resu
 fn abandon_or_find<'a>(checked: &CheckedRequest<'a>, deadline: Deadline) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::new(checked, IncomingRequest::Nothing, deadline)?;
-    if unfinished::has_any() && unfinished::held_as(&call.identity.to_owned()).is_some() {
+    if unfinished::held_as(call.identity).is_some() {
         return Err(Error::HeldByCaller);
     }
     if checked.operation == Operation::Credit {

@@ -108,8 +108,7 @@ fn reserve<'a>(
 ) -> Result<Outcome<'a>> {
     let store = &checked.store;
     let call = KeyedCall::new(checked, checked.incoming(request), deadline)?;
-    let is_reserved = unfinished::has_any()
-        && unfinished::held_as(&call.identity.to_owned()) == Some(ReservationKind::Reserved);
+    let is_reserved = unfinished::held_as(call.identity) == Some(ReservationKind::Reserved);
     let record = if is_reserved {
         store.find(call.identity)?.ok_or(Error::Serialization)?
     } else {
@@ -148,7 +147,7 @@ fn finish_request<'a>(
     let stored = || result::to_stored(checked, result);
     let identity = checked.reservation_identity()?;
     let owned_identity = identity.to_owned();
-    if unfinished::held_as(&owned_identity) == Some(ReservationKind::Reserved) {
+    if unfinished::held_as(identity) == Some(ReservationKind::Reserved) {
         let created_at = store.transition(identity, RecordState::Pending, &stored())?;
         unfinished::finish(&owned_identity, transaction::subtransaction_id());
         count::performed(checked.operation, state);

@@ -6,13 +6,16 @@ use crate::error::Error;
 use crate::identity::{Identity, OwnedIdentity};
 use crate::value::tests::text;
 
-fn identity(key: &str) -> OwnedIdentity {
+fn request(key: &str) -> Identity<'_> {
     Identity::Request {
         scope: text("s"),
         operation: text("o:v1"),
         request_key: text(key),
     }
-    .to_owned()
+}
+
+fn identity(key: &str) -> OwnedIdentity {
+    request(key).to_owned()
 }
 
 /// Opens a reservation. In these tests, subtransaction 1 is the top-level transaction.
@@ -43,8 +46,8 @@ fn a_rollback_drops_new_reservations_and_reopens_finished_ones() {
     assert!(finish(&identity("outer"), 2));
     assert!(finish(&identity("inner"), 2));
     roll_back(2);
-    assert_eq!(held_as(&identity("outer")), Some(ReservationKind::Reserved));
-    assert_eq!(held_as(&identity("inner")), None);
+    assert_eq!(held_as(request("outer")), Some(ReservationKind::Reserved));
+    assert_eq!(held_as(request("inner")), None);
     assert!(!has_finished(&identity("inner")));
     assert_eq!(check(), Err(Error::unfinished(1)));
     assert!(finish(&identity("outer"), 1));
@@ -71,7 +74,7 @@ fn a_committed_subtransaction_passes_reservations_to_its_parent() {
     assert!(finish(&identity("a"), 2));
     roll_back(2);
     assert_eq!(check(), Ok(()));
-    assert_eq!(held_as(&identity("a")), None);
+    assert_eq!(held_as(request("a")), None);
 }
 
 #[test]
@@ -82,7 +85,7 @@ fn a_rollback_includes_committed_child_subtransactions() {
     reserve("after", 2);
     assert!(finish(&identity("before"), 4));
     roll_back(4);
-    let reopened = held_as(&identity("before"));
+    let reopened = held_as(request("before"));
     assert_eq!(reopened, Some(ReservationKind::Reserved));
     roll_back(2);
     assert_eq!(check(), Ok(()));
@@ -92,13 +95,13 @@ fn a_rollback_includes_committed_child_subtransactions() {
 fn a_running_effect_is_dropped_with_its_subtransaction() {
     open(identity("a"), ReservationKind::Running, 2);
     roll_back(3);
-    assert_eq!(held_as(&identity("a")), Some(ReservationKind::Running));
+    assert_eq!(held_as(request("a")), Some(ReservationKind::Running));
     roll_back(2);
-    assert_eq!(held_as(&identity("a")), None);
+    assert_eq!(held_as(request("a")), None);
     open(identity("b"), ReservationKind::Running, 3);
     subtransaction_ended(3, Some(2));
     roll_back(2);
-    assert_eq!(held_as(&identity("b")), None);
+    assert_eq!(held_as(request("b")), None);
 }
 
 #[test]
