@@ -42,7 +42,7 @@ client_debits() {
 start_load() {
     local invoices
     invoices=$(count invoice)
-    "$CLIENT_BIN/pgbench" -n -c 6 -j 2 -T 60 -f "$WORK/calls" >"$WORK/pgbench.log" 2>&1 || true &
+    "$CLIENT_BIN/pgbench" -n -c 6 -j 2 -T 3600 -f "$WORK/calls" >"$WORK/pgbench.log" 2>&1 || true &
     client_debits "$1" | sql -v ON_ERROR_STOP=0 >>"$WORK/received" 2>"$WORK/client.log" || true &
     wait_for yes succeeds grep "^client $1 15[0-9]|" "$WORK/received"
     wait_for t run -c "SELECT count(*) > $invoices FROM invoice"

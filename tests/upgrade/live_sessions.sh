@@ -29,9 +29,9 @@ cat >"$WORK/calls" <<'SQL'
 SELECT call(format('SELECT debit_once(%s, %L, 3)', :account::int, 'load ' || :n::int));
 SELECT call(format($$SELECT state FROM run_sql_once('load', 'load' || chr(58) || 'v1', %L, '{}', 'SELECT 1')$$, 'k' || :n::int));
 SQL
-"$CLIENT_BIN/pgbench" -n -c 2 -T 120 -M prepared -f "$WORK/calls" >>"$WORK/load" 2>&1 &
+"$CLIENT_BIN/pgbench" -n -c 2 -T 3600 -M prepared -f "$WORK/calls" >>"$WORK/load" 2>&1 &
 long_lived=$!
-"$CLIENT_BIN/pgbench" -n -c 1 -T 120 --connect -f "$WORK/calls" >>"$WORK/load" 2>&1 &
+"$CLIENT_BIN/pgbench" -n -c 1 -T 3600 --connect -f "$WORK/calls" >>"$WORK/load" 2>&1 &
 reconnecting=$!
 wait_for_100_calls() {
     local before
