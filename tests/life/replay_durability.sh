@@ -72,10 +72,12 @@ check 'the standby replays an applied record without waiting' replay "$(run_no_w
 sql -h "$STANDBY" -c 'SELECT pg_wal_replay_pause()' >/dev/null
 wait_for paused run -h "$STANDBY" -c 'SELECT pg_get_wal_replay_pause_state()'
 call=$(accept paused)
-start_waiter run -c "$call" -c "$call" -c 'SET synchronous_commit = remote_apply' -c "$call"
+# The first call's commit also waits briefly for the standby, so it must end before the test looks for a waiter.
+sql -c "$call" >/dev/null
+start_waiter run -c "$call" -c 'SET synchronous_commit = remote_apply' -c "$call"
 sql -h "$STANDBY" -c 'SELECT pg_wal_replay_resume()' >/dev/null
 wait
-check 'with remote_apply, a replay waits until the record is applied' $'first\nreplay\nreplay' "$(cat "$WORK/waiter")"
+check 'with remote_apply, a replay waits until the record is applied' $'replay\nreplay' "$(cat "$WORK/waiter")"
 
 open_session -v ON_ERROR_STOP=0 -v VERBOSITY=verbose
 # A replay makes the session cache which transactions are replicated. Two are still open at that time, although a later
