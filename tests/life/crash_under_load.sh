@@ -44,7 +44,8 @@ start_load() {
     invoices=$(count invoice)
     "$CLIENT_BIN/pgbench" -n -c 6 -j 2 -T 3600 -f "$WORK/calls" >"$WORK/pgbench.log" 2>&1 || true &
     client_debits "$1" | sql -v ON_ERROR_STOP=0 >>"$WORK/received" 2>"$WORK/client.log" || true &
-    wait_for yes succeeds grep "^client $1 15[0-9]|" "$WORK/received"
+    # Matches several keys, because SERVER_RACE can fail any one debit.
+    wait_for yes succeeds grep "^client $1 15[1-9]|" "$WORK/received"
     wait_for t run -c "SELECT count(*) > $invoices FROM invoice"
 }
 count() { run -c "SELECT count(*) FROM $1"; }
@@ -52,7 +53,7 @@ check_recovery() { # SITUATION
     local tables="'{account,request_result,processed_message,idempotency_record}'::regclass[]"
     wait
     wait_for 1 run -c 'SELECT 1'
-    check "$1: the load has no errors other than the crash and the server's race" '' \
+    check "$1: the load has no errors other than the crash and PostgreSQL's multixact error" '' \
         "$(matching ERROR "$WORK"/*.log | matching -vE "terminating connection|the database system is|$SERVER_RACE")"
     check "$1: balances plus debits minus credits equal the initial total" 8000000 "$(run -c "SELECT sum(balance)
         + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)

@@ -73,7 +73,7 @@ sql -h "$STANDBY" -c 'SELECT pg_wal_replay_pause()' >/dev/null
 wait_for paused run -h "$STANDBY" -c 'SELECT pg_get_wal_replay_pause_state()'
 call=$(accept paused)
 # The first call's commit also waits briefly for the standby, so it must end before the test looks for a waiter.
-sql -c "$call" >/dev/null
+check 'a new message is accepted while the standby is paused' first "$(run -c "$call")"
 start_waiter run -c "$call" -c 'SET synchronous_commit = remote_apply' -c "$call"
 sql -h "$STANDBY" -c 'SELECT pg_wal_replay_resume()' >/dev/null
 wait
