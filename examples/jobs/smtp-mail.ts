@@ -37,12 +37,13 @@ async function send(envelope: SMTPConnection.Envelope, message: Buffer) {
 }
 
 export async function attemptMail(pool: pg.Pool, jobId: string, mail: Mail) {
-  const fields = { from: 'shop@example.com', to: mail.to, subject: 'Your order', text: mail.text };
+  const to = mail.to.trim();
+  const fields = { from: 'shop@example.com', to, subject: 'Your order', text: mail.text };
   const composed = new MailComposer(fields).compile();
   const envelope = composed.getEnvelope();
   // Nodemailer reports success if the server accepts any of the recipients, and its parser drops stray text.
-  const written = /^(?:[^<]*<(\S+)>|(\S+))$/.exec(mail.to);
-  if (!written || envelope.to.length !== 1 || addressparser(mail.to)[0].address !== (written[1] ?? written[2])) {
+  const written = /^(?:[^<]*<(\S+)>|(\S+))$/.exec(to);
+  if (!written || envelope.to.length !== 1 || addressparser(to)[0].address !== (written[1] ?? written[2])) {
     throw new Error('an email needs exactly one valid recipient, as address or Name <address>');
   }
   const message = await composed.build();

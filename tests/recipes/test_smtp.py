@@ -140,7 +140,7 @@ def test_unknown_mailbox_is_refused(job: Job, mailbox: Mailbox, response: str) -
 OTHERS = "bob@example.com", "nada@example.com", "ada@example.com.test"
 
 
-@pytest.mark.parametrize("to", ["", *(f"ada@example.com{mark} {other}" for mark in ",;" for other in OTHERS)])
+@pytest.mark.parametrize("to", ["", " ", *(f"ada@example.com{mark} {other}" for mark in ",;" for other in OTHERS)])
 def test_email_needs_one_recipient(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": to}) in ("ValueError", "Error")
     assert not mailbox.accepted
@@ -159,3 +159,8 @@ def test_stray_character_never_changes_the_address(deliver: Deliver, mailbox: Ma
 def test_recipient_can_have_a_name(deliver: Deliver, mailbox: Mailbox, name: str) -> None:
     assert deliver(uuid.uuid4().hex, MAIL | {"to": f"{name} <ada@example.com>"}) == "completed"
     assert [envelope.rcpt_tos for envelope in mailbox.accepted] == [["ada@example.com"]]
+
+
+@pytest.mark.parametrize("to", [" ada@example.com", "ada@example.com ", "\tAda <ada@example.com> \r\n"])
+def test_surrounding_spaces_are_ignored(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
+    check_sent_once(partial(deliver, uuid.uuid4().hex, MAIL | {"to": to}), mailbox)
