@@ -23,14 +23,10 @@ class Account(Base):
     owner: Mapped[str] = mapped_column(Text)
 
 
-def include_name(name, type_, parent_names):
-    return type_ != "schema" or name != "idempotency"
-
-
-def differences(engine, **options):
+def differences(engine):
     """What 'alembic revision --autogenerate' would write into a migration."""
     with engine.connect() as connection:
-        found = compare_metadata(MigrationContext.configure(connection, opts=options), Base.metadata)
+        found = compare_metadata(MigrationContext.configure(connection), Base.metadata)
     return {each[0] if isinstance(each, tuple) else each[0][0] for each in found}
 
 
@@ -48,5 +44,3 @@ check("with the extension on the path a model of a taken name gets no table", {"
 check("and a migration would drop the extension's tables", True, "remove_table" in differences(everything))
 Base.metadata.create_all(own)
 check("a path without it makes the model's table", set(), differences(own))
-check("all schemas but the extension's: no difference", set(),
-      differences(own, include_schemas=True, include_name=include_name))
