@@ -87,3 +87,15 @@ def test_purge_with_the_advised_foreign_keys(database, name):
     assert count(database, table) == 0
     for index, action in enumerate(actions):
         assert count(database, f"remark_{index}") == ("CASCADE" not in action)
+
+
+def test_plain_grant_opens_current_request(database: psycopg.Connection) -> None:
+    """As docs/reference-requests.md says."""
+    role, call = f"trigger_{uuid.uuid4().hex}", "idempotency.current_request()"
+    database.execute(f"CREATE ROLE {role}; GRANT USAGE ON SCHEMA idempotency TO {role}; SET ROLE {role}")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        count(database, call)
+    database.execute(f"RESET ROLE; GRANT EXECUTE ON FUNCTION {call} TO {role}")
+    with database.transaction(force_rollback=True):
+        database.execute(f"SELECT idempotency.reserve_request({KEY}, '1'); SET LOCAL ROLE {role}")
+        assert value(database, f"SELECT request_key FROM {call}") == "key-1"
