@@ -21,3 +21,11 @@ def test_frameworks_agree(start: str) -> None:
         return next((each for each in paragraphs if each.startswith(start)), f"{name}.md lacks the paragraph")
 
     assert len({paragraph(name) for name in FRAMEWORKS}) == 1
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/sql-quick-start.md", "docs/reference-accounts.md"])
+def test_debit_warning_leads_to_the_purchase_recipe(page: str) -> None:
+    """tests/recipes/test_accounts.py shows the two mistakes, and that the recipe avoids them."""
+    introduction = " ".join((ROOT / page).read_text().split()).partition("`consume_once")[0]
+    for words in "charges nothing", "client's key to `debit_once`", "`run_once`", "accounts.md#purchases-and-transfers":
+        assert words in introduction
