@@ -122,6 +122,9 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.14.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+COMMENT ON FUNCTION @extschema@.idempotency_has_access(text, text) IS
+    'Returns whether the current user has an access level for a scope, or for all scopes if none is given; reads only';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

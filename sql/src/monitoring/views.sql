@@ -10,8 +10,7 @@ CREATE FUNCTION @extschema@.idempotency_has_access(
 LANGUAGE c STABLE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_has_access_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_has_access(text, text) IS
-    'Internal: whether the current user was granted an access to a scope, or to every scope if none is given, for the '
-    'views';
+    'Returns whether the current user has an access level for a scope, or for all scopes if none is given; reads only';
 
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_sees_account(account_id int8) RETURNS bool

@@ -78,6 +78,8 @@ yes   -     -       -       yes   any    needs_reconciliation('a:v1')
 
 -     -     -       -       yes   all    grant_idempotency('regress_access_1', 'use', '{*}')
 -     -     -       -       yes   all    revoke_idempotency('regress_access_1')
+-     yes   yes     yes     yes   filter idempotency_has_access('read', $1) AS has WHERE has
+-     empty empty   yes     yes   filter idempotency_has_access('operate', $1) AS has WHERE has
 -     -     -       -       yes   all    idempotency_sync_grants()
 -     -     -       -       yes   all    idempotency_sync_owner()
 -     -     -       -       yes   all    idempotency_set_owner(session_user::regrole)
@@ -119,6 +121,8 @@ CREATE TABLE t.object (name, comment) AS
     SELECT relname, obj_description(oid, 'pg_class') FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'v';
 DELETE FROM t.expected
  WHERE :'is_sql_edition' AND (name NOT IN (SELECT name FROM t.object) OR name = 'idempotency_last_table_access');
+-- In the SQL edition, find_attempt() calls idempotency_has_access() as the caller, so every level may execute it.
+UPDATE t.expected SET results = results || '{"use": "empty"}' WHERE :'is_sql_edition' AND name = 'idempotency_has_access';
 -- Each overload needs a row. The comment of an internal object begins with "Internal", or is missing in the SQL edition.
 SELECT name AS missing FROM t.object AS o
  WHERE COALESCE(comment !~ '^Internal', NOT :'is_sql_edition') AND name <> 'idempotency_sql_version'
@@ -208,7 +212,8 @@ $$;
 -- Exceptions: these objects are protected only by their SQL privilege, and the two procedures fail before their check.
 CREATE TABLE t.unchecked AS
     SELECT unnest('{current_request, idempotency_last_table_access, idempotency_table_access, idempotency_sync_grants,
-                    idempotency_operations, idempotency_purge_progress, import_all_requests, distribute_idempotency}'::text[]);
+                    idempotency_has_access, idempotency_operations, idempotency_purge_progress,
+                    import_all_requests, distribute_idempotency}'::text[]);
 
 -- The calls whose result differs from the table. There must be none.
 SELECT call, level, scopes, extra, scope, expected, actual
