@@ -38,6 +38,8 @@ SQL
 check 'idempotency_keys lists all tables' '120 completed 3 pending' "$(states)"
 check "a worker shows only the keys of the reader's scope" 'keys=14 requests=0' \
     "$(PGUSER=reader named on_worker -c 'SELECT count(*) AS keys, count(request) AS requests FROM idempotency_keys')"
+check 'on a worker, the reader has access to only its scope' 'own=t every=f' "$(PGUSER=reader named on_worker \
+    -c "SELECT idempotency_has_access('read', '1') AS own, idempotency_has_access('read') AS every")"
 check 'the reader sees all contracts' 4 "$(PGUSER=reader count "idempotency_operations WHERE retention = '30 days'")"
 check 'the metrics cover all shards' 'records=123 expired=80 days_overdue=40 stale=2 has_size=t' "$(named as_operator -c '
     SELECT sum(records) AS records, sum(expired_records) AS expired, round(min(expired_age_seconds) / 86400) AS days_overdue,

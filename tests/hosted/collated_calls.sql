@@ -10,6 +10,7 @@ SELECT define_operation('old:v1'::c), alter_operation('old:v1'::c, retention => 
 SELECT configure_operation('b:v1'::c, '{"repeatable": true}'), needs_reconciliation('b:v1'::c);
 SELECT grant_idempotency('postgres', 'use'::c, '{*}'), revoke_idempotency('postgres', 'use'::c);
 SELECT grant_idempotency('postgres', 'USE'::c, '{*}'); -- 22023
+SELECT idempotency_has_access('read'::c, 's');
 
 CREATE TABLE public.inbox AS SELECT unnest('{Key,key,Key}'::c[]) AS k;
 SELECT debit_once(1, k, 1), (debit_request(1, k, 1)).replayed FROM inbox;

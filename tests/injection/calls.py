@@ -172,6 +172,7 @@ OTHERS = [
     Call("forget_scope", "forget_scope('s')", DONE),
     Call("explain_request", f"explain_request({KEY})", DONE),
     Call("verify_idempotency", "verify_idempotency()", DONE),
+    Call("idempotency_has_access", "idempotency_has_access('read', 's')"),
     Call("idempotency_table_access", "idempotency_table_access()"),
     Call("idempotency_last_table_access", "idempotency_last_table_access()"),
 ]
