@@ -73,7 +73,7 @@ def worker(request: Any, database: Any, outage: Outage, monkeypatch: pytest.Monk
     """A subject whose pool is full of idle connections."""
     kind = request.param
     with asyncio.Runner() as runner, ExitStack() as cleanup:
-        worker = Subject("django" if kind in ORMS else kind, database, runner)
+        worker = Subject("django" if kind in ORMS or "pool" in kind else kind, database, runner)
         if "pool" in kind:
             _use_django_pool(kind, monkeypatch, cleanup)
         elif "sqlalchemy" in kind:
@@ -86,7 +86,10 @@ def _use_django_pool(kind: str, monkeypatch: pytest.MonkeyPatch, cleanup: ExitSt
     if django.VERSION < (5, 1):
         pytest.skip("Django 5.1 has added the pool")
     connection = django.db.connection
-    monkeypatch.setitem(connection.settings_dict, "OPTIONS", {"pool": {"min_size": POOL_SIZE}})
+    if "returning" in kind and not hasattr(pytest.importorskip("psycopg_pool").ConnectionPool, "drain"):
+        pytest.skip("psycopg_pool 3.3 has added close_returns")
+    pool = {"min_size": POOL_SIZE} | ({"close_returns": True} if "returning" in kind else {})
+    monkeypatch.setitem(connection.settings_dict, "OPTIONS", {"pool": pool})
     monkeypatch.setitem(connection.settings_dict, "CONN_HEALTH_CHECKS", "checked" in kind)
     cleanup.callback(connection.close_pool)
     connection.pool.open(wait=True)

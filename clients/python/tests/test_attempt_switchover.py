@@ -122,7 +122,7 @@ def test_rejected_claim_costs_about_one_connection(case, outage, caller):
     engine.dispose()
 
 
-@on("django pool")
+@on("django pool", "django returning pool")
 def test_pool_of_django_heals_after_one_claim_and_later_ones_cost_one_connection(worker, outage):
     pool = connections["default"].pool
     if not hasattr(pool, "drain"):

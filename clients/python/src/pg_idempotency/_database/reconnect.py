@@ -133,6 +133,8 @@ class Reconnector:
             return
         if hasattr(raw := self._database.connection.connection, "invalidate"):
             raw.invalidate(soft=True)  # With django-db-connection-pool, close() would return it to the pool.
+        elif raw and getattr(self.django_pool, "close_returns", False):
+            raw.pgconn.finish()  # With this option of psycopg's pool, close() would return it too.
         elif raw:
             raw.close()
 
