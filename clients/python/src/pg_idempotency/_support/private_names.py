@@ -29,6 +29,8 @@ NEEDED = {
 }
 # Only some set-ups need these, so they cause a warning, and only if the application has imported the module.
 OPTIONAL = [
+    "django.core.handlers.wsgi:LimitedStream _pos limit",
+    "django.core.handlers.wsgi:WSGIRequest _body _files _read_started _stream",
     "django.db.backends.base.base:BaseDatabaseWrapper run_on_commit savepoint_ids",
     "fastapi.dependencies.utils get_dependant request_params_to_args",
     "ninja.operation:PathView _ninja_operation",
@@ -183,6 +185,20 @@ def resource_closers(response: object) -> Any:
 
 def wrapped_request(request: object) -> Any:
     return _get(request, "_request", "rest_framework.request.Request")
+
+
+def request_stream(request: object) -> object:
+    return getattr(request, "_stream", None)
+
+
+def stream_position(limited_stream: Any) -> int:
+    """Never raises, because requests without a key get here too."""
+    return int(getattr(limited_stream, "_pos", limited_stream.limit))
+
+
+def has_lost_body(request: object) -> bool:
+    """Whether the stream of a Django request has been read without keeping either its bytes or its form."""
+    return getattr(request, "_read_started", False) and not (hasattr(request, "_body") or hasattr(request, "_files"))
 
 
 def is_ninja_operation(view: object) -> bool:

@@ -1,11 +1,13 @@
 """The key and the fingerprint of a Django or REST framework request."""
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from io import BytesIO
 from typing import Any
 
 from django.core.exceptions import RequestDataTooBig
+from django.core.files import File
 from django.http import HttpRequest, RawPostDataException
 from django.http.multipartparser import MultiPartParser
 from django.utils.datastructures import MultiValueDict
@@ -13,10 +15,15 @@ from django.utils.encoding import force_bytes
 
 from .. import http
 from .._database.drivers import is_instance
-from .._http.fingerprint import MULTIPART, media_type
+from .._http.body import MAX_EMPTY_FORM_BYTES, already_read_error, is_empty_form
+from .._http.fingerprint import MULTIPART, bytes_digest, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
-from .._support.private_names import wrapped_request
-from ..errors import InvalidArgumentError, RequestTooLargeError, setup_error
+from .._support.log import warn_once
+from .._support.private_names import has_lost_body, wrapped_request
+from ..errors import InvalidArgumentError, RequestTooLargeError
+from ._input import check_whole
+
+_starts_with_delimiter = re.compile(rb"\s*--").match
 
 
 def request_of(arguments: tuple[Any, ...]) -> Any:
@@ -49,8 +56,8 @@ def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES
     Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
 
     Raises `ConfigurationError` if the stream was already read, `RequestTooLargeError` for a body above
-    `max_request_bytes` or DATA_UPLOAD_MAX_MEMORY_SIZE, and `InvalidArgumentError` for a chunked body that Django has
-    dropped.
+    `max_request_bytes` or DATA_UPLOAD_MAX_MEMORY_SIZE, and `InvalidArgumentError` for a body that is cut, or a chunked
+    body that Django has dropped.
     """
     if is_from_ninja_test_client(request):
         return _ninja_test_fingerprint(request, max_request_bytes)
@@ -63,19 +70,16 @@ def fingerprint(request: HttpRequest, max_request_bytes: int = MAX_REQUEST_BYTES
         if is_chunked and (is_multipart or ("wsgi.input" in request.META and not request.body)):
             raise InvalidArgumentError("the server cannot read a chunked request body; send Content-Length")
         if is_multipart:
-            if length <= MAX_REQUEST_BYTES:
-                with suppress(RawPostDataException, RequestDataTooBig):  # Keeps the bytes for a view that reads them.
-                    _ = request.body
-            body = http.multipart_digest(_parts(*_multipart_form(request)))
+            body = _multipart_digest(request, length)
         else:
             check_request_size(len(request.body), max_request_bytes)
             body = http.body_digest(content_type, request.body)
     except RequestDataTooBig as error:
         raise RequestTooLargeError("the request body is too large") from error
     except RawPostDataException as error:
-        raise setup_error(
-            "the request stream was already read; access request.body before that", "the-request-body-was-already-read"
-        ) from error
+        raise already_read_error("access request.body") from error
+    finally:
+        check_whole(django_request(request))  # This replaces an error that the missing bytes have caused.
     query = request.META.get("QUERY_STRING", "").encode()
     return http.fingerprint(request.method or "", request.path, query, body)
 
@@ -99,6 +103,31 @@ def _ninja_test_fingerprint(request: Any, max_request_bytes: int) -> dict[str, s
     return http.fingerprint(request.method, request.path.partition("?")[0], request.GET.urlencode().encode(), body)
 
 
+def _multipart_digest(request: Any, length: int) -> str:
+    """Hashes the form that the view will get, or else the bytes of a body that is no form, such as a compressed one."""
+    if has_lost_body(django_request(request)):  # Django would return an empty form.
+        raise RawPostDataException
+    data = None
+    if length <= MAX_REQUEST_BYTES:
+        with suppress(RawPostDataException, RequestDataTooBig):
+            data = request.body  # Keeps the bytes for a view that reads them.
+    raw = data if data and not _starts_with_delimiter(data) else None
+    # Django's parser would reject or misread a compressed body. A parser of REST framework may decompress it.
+    if raw and request.META.get("HTTP_CONTENT_ENCODING") and not is_api_request(request):
+        return bytes_digest([raw])
+    fields, files = _multipart_form(request)
+    check_whole(django_request(request))
+    is_empty = not (fields or files)
+    if raw and is_empty:
+        return bytes_digest([raw])
+    if is_empty and (length > MAX_EMPTY_FORM_BYTES if data is None else not is_empty_form(data)):
+        warn_once(
+            f"{route_name(request)} got a multipart form of which Django has kept no part, so a key that is reused "
+            "for another upload gets a replay; an upload handler must return each file that it accepts"
+        )
+    return http.multipart_digest(_parts(fields, files))
+
+
 def _multipart_form(request: Any) -> tuple[Any, Any]:
     """Returns the fields and files of a multipart request with any method."""
     if request.method == "POST" or hasattr(request, "parser_context") or request.POST or request.FILES:
@@ -108,9 +137,31 @@ def _multipart_form(request: Any) -> tuple[Any, Any]:
 
 
 def _parts(fields: Any, files: Any) -> Iterator[http.Part]:
-    for name, values in fields.lists():
-        yield from (http.Part(name, [force_bytes(value)]) for value in values)
-    for name, uploads in files.lists():
-        for upload in uploads:
-            yield http.Part(name, upload.chunks(), upload.name, upload.content_type)
-            upload.seek(0)
+    for form in fields, files:
+        if not hasattr(form, "lists"):
+            yield from _nested_parts("", form)
+            continue
+        for name, values in form.lists():
+            for value in values:
+                yield _file_part(name, value) if form is files else http.Part(name, [force_bytes(value)])
+
+
+def _nested_parts(path: str, value: Any) -> Iterator[http.Part]:
+    """Flattens the result of a custom parser of REST framework, such as a dictionary with decoded JSON and files."""
+    if isinstance(value, File):
+        yield _file_part(path, value)
+    elif value and isinstance(value, Mapping | list | tuple):
+        members = value.items() if isinstance(value, Mapping) else enumerate(value)
+        for name, member in value.lists() if isinstance(value, MultiValueDict) else members:
+            yield from _nested_parts(f"{path}[{name!r}]", member)
+    else:
+        yield http.Part(path, [repr(value).encode()])
+
+
+def _file_part(name: str, upload: Any) -> http.Part:
+    def chunks() -> Iterator[bytes]:
+        position = upload.tell()  # Earlier code may have read a part of the file, and the view continues there.
+        yield from upload.chunks()
+        upload.seek(position)
+
+    return http.Part(name, chunks(), upload.name, getattr(upload, "content_type", None))

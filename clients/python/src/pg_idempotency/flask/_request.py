@@ -3,16 +3,23 @@
 from collections.abc import Iterator
 from functools import partial
 from io import BytesIO
+from operator import attrgetter
+from typing import Any
 
-from flask import request
+from flask import after_this_request, request
 
 from .. import http
-from .._http.fingerprint import MULTIPART, form_digest
+from .._http.body import already_read_error, cut_error, is_empty_form
+from .._http.fingerprint import MULTIPART, bytes_digest, form_digest
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
+from .._support.log import warn_once
 from .._support.private_names import has_cached_data
-from ..errors import InvalidArgumentError, setup_error
+from ..errors import InvalidArgumentError
+from ._input import is_cut
 
-_ALREADY_READ = "the request stream was already read; call request.get_data() before that"
+_REMEDY = "call request.get_data()"
+_LIMITS = "max_content_length", "max_form_memory_size", "max_form_parts"
+_read_limits = attrgetter(*_LIMITS)
 
 
 def route_name() -> str:
@@ -30,8 +37,8 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     Its digests are plain SHA-256; only a route applies `fingerprint_secret`.
 
     Raises `ConfigurationError` if the stream was already read, `RequestTooLargeError` for a body above
-    `max_request_bytes`, and `InvalidArgumentError` for a chunked body that the server cannot read or a multipart form
-    without a boundary.
+    `max_request_bytes`, and `InvalidArgumentError` for a body that is cut, a chunked body that the server cannot read,
+    or a multipart form that lacks a boundary or is both large and invalid.
     """
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
@@ -41,28 +48,46 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     # A chunked body has no length that would reveal missing bytes.
     is_opened_chunked = was_opened and "Transfer-Encoding" in request.headers
     if is_opened_chunked and not has_form and not has_cached_data(request):
-        raise setup_error(_ALREADY_READ, "the-request-body-was-already-read")
+        raise already_read_error(_REMEDY)
     if length is None:
         _buffer_chunked_body(max_request_bytes)
     is_large_upload = request.mimetype == MULTIPART and (length or 0) > MAX_REQUEST_BYTES
     data = b"" if is_large_upload else request.get_data()
     check_request_size(len(data), max_request_bytes)
     is_parsed = (has_form or is_large_upload) and not data and _form_accounts_for(length)
+    # A form can be parsed from an encoded body only after middleware has decoded it, which changes its length.
+    if is_cut(request.environ) and not (is_parsed and request.content_encoding):
+        raise cut_error()
     is_missing = len(data) < length if length else is_opened_chunked and bool(request.mimetype) and not data
     # A large upload was left unread above, so its bytes are missing only if the application has opened the stream.
     if is_missing and not is_parsed and (was_opened or not is_large_upload):
-        raise setup_error(_ALREADY_READ, "the-request-body-was-already-read")
+        raise already_read_error(_REMEDY)
     if data:
         request.stream = BytesIO(data)
     if request.mimetype == MULTIPART:
         if not request.mimetype_params.get("boundary"):  # Flask would treat any such body as an empty form.
             raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
-        body = http.multipart_digest(_parts())
+        if is_large_upload and not is_parsed:  # The parser has consumed its bytes.
+            raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
+        is_form = request.form or request.files or is_empty_form(data)
+        body = http.multipart_digest(_parts()) if is_form else bytes_digest([data])
     elif is_parsed:  # Flask has parsed it without keeping its bytes.
         body = form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))
     else:
         body = http.body_digest(request.content_type, data)
+    after_this_request(partial(_warn_about_late_limits, _read_limits(request)))
     return http.fingerprint(request.method, request.root_path + request.path, request.query_string, body)
+
+
+def _warn_about_late_limits(applied: tuple[object, ...], response: Any) -> Any:
+    """A limit that changes after the body has been read has no effect, so any caller could avoid it with a key."""
+    for name, before, after in zip(_LIMITS, applied, _read_limits(request), strict=True):
+        if before != after:
+            warn_once(
+                f"{route_name()} sets request.{name} after the adapter has read the body, so this limit does not "
+                "apply to a request with a key; set it in a before_request function"
+            )
+    return response
 
 
 def _form_accounts_for(length: int | None) -> bool:
@@ -89,11 +114,12 @@ def _buffer_chunked_body(limit: int) -> None:
 
 
 def _parts() -> Iterator[http.Part]:
-    """Yields the form's fields and files, and restores each file's position for the view."""
+    """Yields the form's fields and files, and restores each file's position for the view. A name can be None."""
     for name, value in request.form.items(multi=True):
-        yield http.Part(name, [value.encode()])
+        yield http.Part(name or "", [value.encode()])
     for name, upload in request.files.items(multi=True):
         position = upload.stream.tell()
         upload.stream.seek(0)
-        yield http.Part(name, iter(partial(upload.stream.read, 65536), b""), upload.filename, upload.content_type)
+        chunks = iter(partial(upload.stream.read, 65536), b"")
+        yield http.Part(name or "", chunks, upload.filename, upload.content_type)
         upload.stream.seek(position)

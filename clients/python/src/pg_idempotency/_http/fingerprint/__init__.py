@@ -41,7 +41,11 @@ def body_digest(content_type: str | None, body: bytes) -> str:
         if media == "application/json" or media.endswith("+json"):
             with suppress(ValueError, RecursionError):
                 return _digest("json", canonical_json(body))
-    return _digest("bytes", [body])
+    return bytes_digest([body])
+
+
+def bytes_digest(chunks: Iterable[bytes]) -> str:
+    return _digest("bytes", chunks)
 
 
 def form_digest(pairs: Iterable[tuple[bytes, bytes]], kind: str = "form") -> str:

@@ -1,0 +1,60 @@
+"""Notices a request body that a broken connection has cut.
+
+If a server sets wsgi.input_terminated, as gunicorn does, Werkzeug does not compare the body with its Content-Length. A
+before_request function can parse a part of a form, which leaves no trace. This module therefore counts the bytes.
+"""
+
+from typing import Any
+from wsgiref.types import WSGIEnvironment
+
+from flask import request, request_started
+
+from .._http.body import can_be_cut
+from .._http.route import SAFE_METHODS
+
+_INPUT = "pg_idempotency.input"
+
+
+def is_cut(environ: WSGIEnvironment) -> bool:
+    """Whether the server's stream has ended before its Content-Length."""
+    counted: _CountedInput | None = environ.get(_INPUT)
+    return bool(counted and counted.has_ended and counted.missing > 0)
+
+
+@request_started.connect
+def _count_input(_app: object, **_details: object) -> None:
+    environ = request.environ
+    if "wsgi.input_terminated" not in environ or environ["REQUEST_METHOD"] in SAFE_METHODS:
+        return
+    # A sub-request with a copy of the environ has its own stream, or one that has been read.
+    environ.pop(_INPUT, None)
+    if (length := request.content_length) and can_be_cut(environ["wsgi.input"]):
+        environ["wsgi.input"] = environ[_INPUT] = _CountedInput(environ["wsgi.input"], length)
+
+
+class _CountedInput:
+    """The server's stream. Werkzeug reads it with read(), and any other way to read it ends the counting."""
+
+    def __init__(self, stream: Any, length: int) -> None:
+        self._stream, self.missing, self.has_ended = stream, length, False
+
+    def read(self, *arguments: int | None) -> bytes:
+        data: bytes = self._stream.read(*arguments)
+        self.missing -= len(data)
+        size = arguments[0] if arguments else None
+        self.has_ended = size is None or size < 0 or len(data) < size
+        return data
+
+    def __getattr__(self, name: str) -> Any:
+        attribute = getattr(self._stream, name)
+        if name.startswith("read"):
+            self.missing = 0
+        return attribute
+
+    def __iter__(self) -> Any:
+        self.missing = 0
+        return iter(self._stream)
+
+    def __next__(self) -> Any:
+        self.missing = 0
+        return next(self._stream)

@@ -1,0 +1,129 @@
+"""Request bodies in Flask that are cut, compressed, or read before the adapter."""
+
+import gzip
+from functools import cached_property
+from importlib.metadata import version
+
+import flask
+import pytest
+from body_support import CUT, FORM, MULTIPART, Socket, assert_protected, both_modes, flask_sender, multipart, upload
+from pg_idempotency.flask import _request
+
+pytestmark = both_modes
+GZIP = {"HTTP_CONTENT_ENCODING": "gzip"}
+LARGE = 10_000
+BODIES = {
+    "json": (b'{"item": "lamp"}', "application/json"),
+    "form": (b"item=lamp&count=12", FORM),
+    "upload": (upload(b"x" * 1000), MULTIPART),
+    "large upload": (upload(b"x" * LARGE), MULTIPART),
+}
+EARLIER = {
+    "unread": lambda: None,
+    "csrf": lambda: flask.request.form.get("csrf_token"),
+    "signature": lambda: flask.request.get_data(),
+}
+
+
+@pytest.fixture(autouse=True)
+def small_buffer(monkeypatch):
+    """Lowers the size of 16 MiB, above which an upload is parsed without keeping its bytes."""
+    monkeypatch.setattr(_request, "MAX_REQUEST_BYTES", LARGE)
+
+
+def before(function):
+    """Returns a `prepare` that runs the function before the view, and ignores its result."""
+    return lambda app: app.before_request(lambda: (function(), None)[1])
+
+
+def read_file(request):
+    return request.files["file"].read()
+
+
+@pytest.mark.parametrize("limit", [None, 1_000_000])
+@pytest.mark.parametrize("earlier", EARLIER)
+@pytest.mark.parametrize("kind", BODIES)
+def test_cut_body_leaves_the_key_unused(case, mode, kind, earlier, limit, logged):
+    def prepare(app):
+        app.config["MAX_CONTENT_LENGTH"] = limit
+        before(EARLIER[earlier])(app)
+
+    body, media = BODIES[kind]
+    send = flask_sender(case, mode, lambda _: "done", prepare=prepare)
+    for size in 0, len(body) // 2, len(body) - 1:
+        assert send(body, media, stream=Socket(body[:size])).problem == CUT
+    assert (case.runs, case.find(), logged("")) == ([], None, [])
+    assert send(body, media) == (200, False, b"done")
+
+
+def test_stream_keeps_its_other_methods(case, mode):
+    def prepare(app):
+        @app.before_request
+        def skip_first_line():
+            flask.g.first = flask.request.stream.readline()
+
+    send = flask_sender(case, mode, lambda request: f"{flask.g.first}, {request.form['a']}", prepare=prepare)
+    assert send(b"first\na=1", FORM, key=None).body == b"b'first\\n', 1"
+    assert send(b"first\na=1", FORM).problem == (500, "configuration"), "it is not reported as cut"
+
+
+def test_form_from_a_decompressing_stream_may_be_shorter(case, mode):
+    send = flask_sender(case, mode, lambda request: request.form["a"], prepare=before(EARLIER["csrf"]))
+    assert send(gzip.compress(b"a=1"), FORM, stream=Socket(b"a=1"), **GZIP) == (200, False, b"1")
+
+
+def test_compressed_form_is_compared_as_bytes(case, mode):
+    send = flask_sender(case, mode, lambda request: gzip.decompress(request.get_data()))
+    assert_protected(send, gzip.compress(upload(b"1" * 100)), gzip.compress(upload(b"2" * 100)), **GZIP)
+
+
+def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):
+    assert flask_sender(case, mode, pytest.fail)(b"x" * 2 * LARGE, **GZIP).problem == (400, "invalid_argument")
+
+
+def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode):
+    class Decompressing(flask.Request):
+        @cached_property
+        def stream(self):
+            return gzip.GzipFile(fileobj=self.environ["wsgi.input"])
+
+    send = flask_sender(case, mode, read_file, prepare=lambda app: setattr(app, "request_class", Decompressing))
+    assert_protected(send, gzip.compress(upload(b"1" * 2000)), gzip.compress(upload(b"2" * 2000)), **GZIP)
+    assert send(gzip.compress(upload(b"1" * 2000, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
+
+
+def test_empty_form_is_still_a_form(case, mode):
+    send = flask_sender(case, mode, lambda _: "done")
+    assert send(multipart()).status == 200
+    assert send(b"--c\r\n\r\n--c--\r\n", "multipart/form-data; boundary=c").replayed
+
+
+@pytest.mark.parametrize("head", [b'filename="a.png"', b"other=1"], ids=["file", "field"])
+def test_part_without_a_name(case, mode, head):
+    send = flask_sender(case, mode, lambda request: f"{len(request.form)} {len(request.files)}")
+    assert_protected(send, multipart((head, b"1")), multipart((head, b"2")))
+
+
+def test_view_can_read_the_body_after_the_form(case, mode):
+    send = flask_sender(case, mode, lambda request: request.form["a"].encode() + request.get_data(), required=True)
+    assert send(b"a=1", FORM).body == b"1a=1"
+
+
+@pytest.mark.skipif(version("flask").startswith("3.0."), reason="Flask 3.1 has added limits for one request")
+@pytest.mark.parametrize("name", ["max_content_length", "max_form_memory_size", "max_form_parts"])
+class TestLimits:
+    BODY = multipart((b'name="a"', b"1234"), (b'name="b"', b"1"))
+
+    def test_limit_in_the_view_causes_one_warning(self, case, mode, name, logged):
+        def view(request):
+            setattr(request, name, 1)
+            return request.form["a"]
+
+        send = flask_sender(case, mode, view)
+        assert (send(self.BODY, key=None).status, logged("")) == (413, [])
+        assert [send(self.BODY, key=key).status for key in "ab"] == [200, 200]
+        assert len(logged(f"sets request.{name} after")) == len(logged("")) == 1
+
+    def test_limit_before_the_view_applies(self, case, mode, name, logged):
+        send = flask_sender(case, mode, pytest.fail, prepare=before(lambda: setattr(flask.request, name, 1)))
+        assert (send(self.BODY).status, logged("")) == (413, [])
