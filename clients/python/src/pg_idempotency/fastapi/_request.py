@@ -1,27 +1,28 @@
 """The key and the fingerprint of a Starlette request, and the kind of its endpoint."""
 
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from functools import partial
+from collections.abc import Callable
 from inspect import iscoroutinefunction, unwrap
 from typing import Annotated, Any
 from urllib.parse import unquote_to_bytes
 
 from anyio import to_thread
 from fastapi import Header, Request
-from starlette.datastructures import FormData
 from starlette.requests import HTTPConnection
 from starlette.types import Scope
 
 from .. import http
+from .._http.body import already_read_error
 from .._http.fingerprint import FORM, MULTIPART, form_digest, media_type
-from .._http.route import MAX_REQUEST_BYTES, Route, check_request_size
-from ..errors import setup_error
+from .._http.route import Route, check_request_size
+from ._input import check_whole, is_consumed_by_middleware
+from ._multipart import upload_digest
 
 # Marks the header in the OpenAPI schema. If FastAPI itself required it, GET would need it and its absence would be 422.
 MARKER = "x-idempotency-key"
 # A larger body can take more than a few milliseconds, and is hashed in a thread.
 _INLINE_BYTES = 4096
+_REMEDY = "await request.body()"
+_EMPTY = http.body_digest(None, b""), http.body_digest(FORM, b""), http.multipart_digest(())
 OUTSIDE = "code outside a route, such as middleware"
 
 
@@ -59,17 +60,12 @@ async def identify(request: Request, max_request_bytes: int) -> dict[str, str]:
     check_request_size(length, max_request_bytes)
     media = media_type(request.headers.get("content-type"))
     try:
-        if media == MULTIPART:
-            if 0 < length <= MAX_REQUEST_BYTES:
-                with suppress(RuntimeError):  # Keeps the bytes for a handler that reads them.
-                    await request.body()
-            body = await to_thread.run_sync(http.multipart_digest, _parts(await request.form()))
-        else:
-            body = await _body_digest(request, media)
+        body = await (upload_digest(request, length) if media == MULTIPART else _body_digest(request, media))
     except RuntimeError as error:
-        raise setup_error(
-            "the request stream was already read; await request.body() before that", "the-request-body-was-already-read"
-        ) from error
+        raise already_read_error(_REMEDY) from error
+    check_whole(request)
+    if body in _EMPTY and is_consumed_by_middleware(request):
+        raise already_read_error(_REMEDY)
     raw_path = request.scope.get("raw_path")
     path = unquote_to_bytes(raw_path) if raw_path else request.scope["path"]
     return http.fingerprint(request.method, path, request.scope["query_string"], body)
@@ -88,17 +84,6 @@ async def _body_digest(request: Request, media: str) -> str:
     if len(body) <= _INLINE_BYTES:
         return http.body_digest(media, body)
     return await to_thread.run_sync(http.body_digest, media, body)
-
-
-def _parts(form: FormData) -> Iterator[http.Part]:
-    """Yields the fields and files of a form, and rewinds each file for the handler."""
-    for name, value in form.multi_items():
-        if isinstance(value, str):
-            yield http.Part(name, [value.encode()])
-        else:
-            value.file.seek(0)
-            yield http.Part(name, iter(partial(value.file.read, 65536), b""), value.filename, value.content_type)
-            value.file.seek(0)
 
 
 def is_async(endpoint: Callable[..., Any]) -> bool:

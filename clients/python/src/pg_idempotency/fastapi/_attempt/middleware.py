@@ -31,6 +31,7 @@ from ..._http.route import SAFE_METHODS, check_request_size
 from ..._http.status import is_server_error
 from ..._support.blocking import running_loop
 from ..._support.replaced import replaced
+from .._input import Input
 from .._own_responses import decoded, encoded, starlette_response
 from .._request import is_async
 
@@ -136,7 +137,7 @@ class StoreResponses:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in SAFE_METHODS or is_enclosed(scope):
             return await self.app(scope, receive, send)
-        exchange = scope[NAME] = AsgiExchange(receive, send)
+        exchange = scope[NAME] = AsgiExchange(Input(scope, receive).receive, send)
         may_have_key = None in key_headers or any(name in key_headers for name, _ in scope["headers"])
         if may_have_key and running_loop():
             return await _outlasting_disconnect(self._serve(scope, exchange), exchange)

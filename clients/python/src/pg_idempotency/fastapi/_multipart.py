@@ -1,0 +1,91 @@
+"""The digest of a multipart form in Starlette.
+
+A request caches its form with the limits of the first call of form(). So the adapter parses a private copy, and the
+handler's own call decides about the limits.
+"""
+
+import weakref
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+from io import BytesIO
+from tempfile import SpooledTemporaryFile
+from typing import IO, Any
+
+from anyio import to_thread
+from fastapi import Request
+from starlette.datastructures import FormData, UploadFile
+from starlette.formparsers import MultiPartException, MultiPartParser
+
+from .._http.body import MAX_EMPTY_FORM_BYTES, is_empty_form
+from .._http.fingerprint import Part, bytes_digest, multipart_digest
+from .._http.route import MAX_REQUEST_BYTES
+
+_CHUNK_BYTES = 65536
+# These are well above Starlette's defaults. A form that exceeds them is hashed as bytes, which needs no memory.
+_MAX_PARTS, _MAX_FIELD_BYTES = 10_000, 16 * 1024 * 1024
+
+
+async def upload_digest(request: Request, length: int) -> str:
+    """Raises `RuntimeError` if the application has consumed the stream without parsing it."""
+    try:
+        has_boundary = "boundary" in request.headers["content-type"].lower()
+        body = await _keep_body(request, length) if has_boundary else None
+    except RuntimeError:
+        body = None
+    if body is None:  # Returns the form that the application has parsed, or else raises Starlette's error.
+        return await to_thread.run_sync(multipart_digest, _parts(await request.form()))
+    parser = MultiPartParser(request.headers, request.stream(), max_files=_MAX_PARTS, max_fields=_MAX_PARTS)
+    parser.max_part_size = _MAX_FIELD_BYTES  # Before Starlette 0.44, this is not an argument.
+    try:
+        form = await parser.parse()
+    except (MultiPartException, ValueError):
+        return await to_thread.run_sync(bytes_digest, _chunks(body))
+    return await to_thread.run_sync(_digest_and_close, form, body)
+
+
+def _digest_and_close(form: FormData, body: IO[bytes]) -> str:
+    try:
+        body.seek(0)
+        if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
+            return multipart_digest(_parts(form))
+        return bytes_digest(_chunks(body))
+    finally:
+        for _, value in form.multi_items():
+            if not isinstance(value, str):
+                value.file.close()
+
+
+async def _keep_body(request: Request, length: int) -> IO[bytes]:
+    """Reads the body so that request.stream() can return it again. A large or chunked body is kept in a file."""
+    if 0 < length <= MAX_REQUEST_BYTES:
+        return BytesIO(await request.body())
+    file: Any = SpooledTemporaryFile(_CHUNK_BYTES)  # noqa: SIM115
+    weakref.finalize(request, file.close)
+    copy = UploadFile(file)  # It accesses the disk in a thread.
+    async for chunk in request.stream():
+        await copy.write(chunk)
+
+    async def stream() -> AsyncIterator[bytes]:
+        await copy.seek(0)
+        while chunk := await copy.read(_CHUNK_BYTES):
+            yield chunk
+        yield b""
+
+    request.stream = stream  # type: ignore[assignment,method-assign]
+    return copy.file
+
+
+def _parts(form: FormData) -> Iterator[Part]:
+    """Yields the fields and files of a form, and restores each file's position for the handler."""
+    for name, value in form.multi_items():
+        if isinstance(value, str):
+            yield Part(name, [value.encode()])
+        else:
+            position = value.file.tell()
+            yield Part(name, _chunks(value.file), value.filename, value.content_type)
+            value.file.seek(position)
+
+
+def _chunks(file: IO[bytes]) -> Iterator[bytes]:
+    file.seek(0)
+    yield from iter(partial(file.read, _CHUNK_BYTES), b"")
