@@ -6,6 +6,9 @@ from fastapi import Response
 
 from .. import http
 
+CHECK_STATUS = "pg_idempotency.check_status"
+"""In the ASGI scope of a request whose exception has rolled back its writes: a function that rejects a success."""
+
 
 def starlette_response(source: http.Response) -> Response:
     response = Response(source.body, source.status)

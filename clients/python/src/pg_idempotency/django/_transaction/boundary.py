@@ -119,7 +119,7 @@ def _finish_after(handler: BaseHandler, view: Callable[..., Any], request: Any, 
     token = _current.set((request, exchanges))
     try:
         try:
-            response = view(request, *args, **kwargs)
+            return _finish(exchanges, view(request, *args, **kwargs))
         except Replaced as replaced:  # A custom dispatch() has not caught it.
             response = replaced.response
         except Exception as error:
@@ -128,11 +128,15 @@ def _finish_after(handler: BaseHandler, view: Callable[..., Any], request: Any, 
             response = unfinished[-1].replacement
             if response is None:
                 response = respond(unfinished[-1], error, handler.process_exception_by_middleware)
-        for exchange in reversed(exchanges):
-            if exchange.stage is not Stage.FINISHED and response is not None:
-                response = exchange.finish(response)
-        return response
+        return _finish(exchanges, response)
     finally:
         _current.reset(token)
         for exchange in reversed(exchanges):
             exchange.close()
+
+
+def _finish(exchanges: list[Exchange], response: Any) -> Any:
+    for exchange in reversed(exchanges):
+        if exchange.stage is not Stage.FINISHED and response is not None:
+            response = exchange.finish(response)
+    return response

@@ -159,6 +159,9 @@ class Exchange(Reservation):
             self.close()
             # After COMMIT, the error is an on_commit callback's, so it is passed on.
             if self.has_committed or not (problem := http.problem(error)):
+                if self.lost_writes and not self.has_committed:
+                    # As after the view's own exception, `boundary` must check the response of an error handler.
+                    self.stage, self.raised = Stage.BETWEEN_RUNS, True
                 raise
             return problem_response(problem)
         finally:

@@ -32,7 +32,7 @@ from ..._http.status import is_server_error
 from ..._support.blocking import running_loop
 from ..._support.replaced import replaced
 from .._input import Input
-from .._own_responses import decoded, encoded, starlette_response
+from .._own_responses import CHECK_STATUS, decoded, encoded, starlette_response
 from .._request import is_async
 
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
@@ -84,8 +84,17 @@ class _CatchAll:
         if exchange and exchange.error_response:
             return exchange.error_response
         if is_async(getattr(self._handler, "func", self._handler)):
-            return await self._handler(request, error)
-        return await run_in_threadpool(self._handler, request, error)
+            response = await self._handler(request, error)
+        else:
+            response = await run_in_threadpool(self._handler, request, error)
+        try:
+            if check_status := request.scope.get(CHECK_STATUS):
+                check_status(response.status_code)
+        except Exception as failure:
+            if not (problem := http.problem(failure)):
+                raise
+            return starlette_response(problem)
+        return response
 
 
 async def _placeholder(_request: Request, skipped: Any) -> Response:

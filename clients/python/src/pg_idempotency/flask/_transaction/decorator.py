@@ -139,9 +139,12 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
         else:
             reservation.check_status(response.status_code)
     except Exception as error:
-        _discard()
         if not (problem := http.problem(error)):
+            # Flask calls this function again with the response of its handler for all errors, which can be a success.
+            reservation.raised = True
+            _close()
             raise
+        _discard()
         return _flask_response(problem)
     if not reservation.is_open:
         _discard()

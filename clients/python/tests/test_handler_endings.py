@@ -1,0 +1,288 @@
+"""Generates the ways in which a handler can end, and compares each with the same application without the adapter."""
+
+import asyncio
+import itertools
+import random
+import uuid
+from contextlib import suppress
+from typing import Annotated, Any, NamedTuple
+
+import fastapi
+import flask
+import pg_idempotency.django
+import pg_idempotency.fastapi
+import pg_idempotency.flask
+import pytest
+from attempt_support import MIDDLEWARE, route, until
+from body_support import Socket
+from comparison import LONG, add, engine, rows
+from django.conf import settings
+from django.core.exceptions import PermissionDenied
+from django.core.handlers.wsgi import WSGIHandler
+from django.db import connection
+from django.http import HttpResponse, StreamingHttpResponse
+from django_support import Entry
+from fastapi.responses import StreamingResponse
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from starlette.background import BackgroundTask
+
+SAMPLE = 25
+BUSY = "SELECT query FROM pg_stat_activity WHERE datname = current_database() AND state LIKE 'idle in%'"
+
+
+class Ending(NamedTuple):
+    action: str
+    status: int
+    error_handler: str
+    """What the application's error handler does: it responds with a status, raises, or does not exist."""
+    catches: type
+    """The class for which the error handler is registered."""
+    style: str
+    """The variant is an asynchronous handler in FastAPI, and elsewhere a decorator that calls the handler twice."""
+    middleware: str
+
+
+ACTIONS = (
+    *("returns", "returns nothing", "returns a wrong type", "raises", "raises 403"),
+    *("streams", "streams nothing", "stream fails at once", "stream fails later", "cleanup fails"),
+)
+ERROR_HANDLERS = "none", "400", "500", "303", "raises"
+MIDDLEWARES = "none", "passes", "replaces the response", "raises"
+
+
+class Failure(Exception):
+    pass
+
+
+def fail(*_):
+    raise Failure
+
+
+def chunks(action):
+    if action == "stream fails at once":
+        fail()
+    if action != "streams nothing":
+        yield b"a"
+        yield fail() if action == "stream fails later" else b"b"
+
+
+def result_of(ending, response, stream, forbidden):
+    """`response` and `stream` take the content and the status."""
+    if ending.action in ("raises", "raises 403"):
+        raise Failure if ending.action == "raises" else forbidden
+    if ending.action.startswith("stream"):
+        return stream(chunks(ending.action), ending.status)
+    results = {"returns nothing": None, "returns a wrong type": object()}
+    return results[ending.action] if ending.action in results else response(b"done", ending.status)
+
+
+def handled(ending, response):
+    return fail() if ending.error_handler == "raises" else response(b"handled", int(ending.error_handler))
+
+
+def after_route(ending, original, response):
+    if ending.middleware == "raises":
+        raise RuntimeError("the middleware failed")
+    return response(b"replaced", original.status_code) if ending.middleware == "replaces the response" else original
+
+
+def retrying(view):
+    """The first call fails before it writes."""
+
+    def wrapper(*arguments):
+        with suppress(Failure):
+            view(*arguments, step=fail)
+        return view(*arguments)
+
+    return wrapper
+
+
+def call_wsgi(app, key):
+    """Returns the status and the body, or None instead of a body that is broken."""
+    environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/", "SERVER_NAME": "testserver", "SERVER_PORT": "80"}
+    environ |= {"wsgi.input": Socket(b""), "wsgi.url_scheme": "http", "HTTP_IDEMPOTENCY_KEY": key}
+    statuses, body = [500], None
+    with suppress(Exception):  # A server logs it.
+        response = app(environ, lambda status, *_: statuses.append(int(status[:3])))
+        try:
+            body = b"".join(response)
+        finally:
+            response.close()
+    return statuses[-1], body
+
+
+def flask_app(ending, options, _monkeypatch):
+    def view(step=int):
+        step()
+        add(session)
+        session.commit()
+        response = result_of(ending, flask.Response, flask.Response, forbidden)
+        if ending.action == "cleanup fails":
+            response.call_on_close(fail)
+        return response
+
+    app, session = flask.Flask(__name__), scoped_session(sessionmaker(engine))
+    forbidden = app.aborter.mapping[403]()
+    app.teardown_appcontext(lambda _: session.remove())
+    if options:
+        idempotent = pg_idempotency.flask.Idempotency(session=session, **options)
+        view = idempotent()(view)
+        idempotent.init_app(app)
+    app.post("/")(retrying(view) if ending.style == "variant" else view)
+    if ending.error_handler != "none":
+        app.register_error_handler(ending.catches, lambda _: handled(ending, flask.Response))
+    if ending.middleware != "none":
+        app.after_request(lambda response: after_route(ending, response, flask.Response))
+    return lambda key: call_wsgi(app, key)
+
+
+def django_response(content, status, kind=HttpResponse):
+    return kind(content, status=status)
+
+
+class DjangoMiddleware:
+    ending = None
+
+    def __init__(self, get_response):
+        self.get_response = get_response
+
+    def __call__(self, request):
+        return after_route(self.ending, self.get_response(request), django_response)
+
+    def process_exception(self, _request, error):
+        if isinstance(error, self.ending.catches) and self.ending.error_handler != "none":
+            return handled(self.ending, django_response)
+        return None
+
+
+def django_app(ending, options, monkeypatch):
+    def view(_request, step=int):
+        step()
+        Entry.objects.create(item="a")
+        response = result_of(
+            ending, django_response, lambda *each: django_response(*each, StreamingHttpResponse), PermissionDenied()
+        )
+        if ending.action == "cleanup fails":
+            response._resource_closers.append(fail)
+        return response
+
+    if options:
+        view = pg_idempotency.django.idempotent(**options | {"scope": lambda _: options["scope"]()})(view)
+    monkeypatch.setattr(DjangoMiddleware, "ending", ending)
+    monkeypatch.setattr(settings, "MIDDLEWARE", [MIDDLEWARE] * bool(options) + [f"{__name__}.DjangoMiddleware"])
+    route(retrying(view) if ending.style == "variant" else view)
+
+    def send(key):
+        result = call_wsgi(WSGIHandler(), key)
+        assert not connection.atomic_blocks
+        return result
+
+    return send
+
+
+def fastapi_app(ending, options, _monkeypatch):
+    def get_session():
+        with Session(engine) as session:
+            yield session
+
+    def write(session):
+        add(session)
+        session.commit()
+
+    def end():
+        response = result_of(ending, fastapi.Response, StreamingResponse, fastapi.HTTPException(403))
+        if ending.action == "cleanup fails":
+            response.background = BackgroundTask(fail)
+        return response
+
+    def blocking(session: Annotated[Any, fastapi.Depends(get_session)]):
+        write(session)
+        return end()
+
+    async def awaiting(session: Annotated[Any, fastapi.Depends(get_session)]):
+        await fastapi.concurrency.run_in_threadpool(write, session)
+        return end()
+
+    async def middleware(request, call_next):
+        return after_route(ending, await call_next(request), fastapi.Response)
+
+    app, router = fastapi.FastAPI(), fastapi.APIRouter()
+    if options:
+        idempotent = pg_idempotency.fastapi.Idempotency(session=get_session, **options)
+        idempotent.init_app(app)
+        router = fastapi.APIRouter(route_class=idempotent.route_class())
+    router.post("/")(blocking if ending.style == "plain" else awaiting)
+    app.include_router(router)
+    if ending.error_handler != "none":
+        app.add_exception_handler(ending.catches, lambda *_: handled(ending, fastapi.Response))
+    if ending.middleware != "none":
+        app.middleware("http")(middleware)
+    return lambda key: asyncio.run(call_asgi(app, key))
+
+
+async def call_asgi(app, key):
+    scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
+    scope["headers"] = [(b"idempotency-key", key.encode())]
+    pending, sent = [{"type": "http.request"}], []
+
+    async def receive():
+        return pending.pop() if pending else await asyncio.Future()
+
+    async def send(message):
+        sent.append(message)
+
+    async with asyncio.timeout(120):
+        with suppress(Exception):  # A server logs it.
+            await app(scope, receive, send)
+    assert [message["type"] for message in sent].count("http.response.start") == 1
+    is_whole = len(sent) > 1 and not sent[-1].get("more_body")
+    return sent[0]["status"], b"".join(message.get("body", b"") for message in sent) if is_whole else None
+
+
+def endings():
+    dimensions = ACTIONS, (201, 404, 500), ERROR_HANDLERS, (Failure, Exception), ("plain", "variant"), MIDDLEWARES
+    every = [Ending(*each) for each in itertools.product(*dimensions)]
+    # A handler that raises has no status.
+    every = [each for each in every if each.status == 201 or not each.action.startswith(("raises", "returns "))]
+    # An error handler that redirects can turn a rollback into a success, so these always run.
+    redirected = [each for each in every if (each.error_handler, each.status, each.middleware) == ("303", 201, "none")]
+    return every if LONG else redirected + random.Random(1).sample(every, SAMPLE)
+
+
+def outcome(database, send, key):
+    result = send(key)
+    until(lambda: not engine.pool.checkedout() and not database.execute(BUSY).rowcount)
+    return result, rows(database)
+
+
+def check(database, monkeypatch, create, mode, ending):
+    database.execute("DELETE FROM entry")
+    expected, expected_rows = outcome(database, create(ending, None, monkeypatch), "ignored")
+    database.execute("DELETE FROM entry")
+    send, key = create(ending, {"mode": mode, "scope": lambda: "ada"}, monkeypatch), uuid.uuid4().hex
+    response, written = first = outcome(database, send, key)
+    status, _ = response
+    # These errors reach a handler for all exceptions only after the request has rolled back or become unknown.
+    is_unexpected = ending.action.startswith("returns ") or (create is fastapi_app and ending.action == "raises")
+    if create is django_app and ending.action == "returns a wrong type":  # Without the adapter, the server fails.
+        assert status >= 400, ending
+    elif mode == "attempt":
+        assert first == (expected, expected_rows), ending
+    elif ending.action.startswith("stream fails"):  # The manual lists this exception.
+        assert (status >= 400, written) == (True, []), ending
+    elif is_unexpected and ending.catches is Exception and response != expected:
+        assert (status >= 400, written) == (True, []), ending
+    else:
+        assert response == expected, ending
+    if status < 400:
+        assert written == ["a"], ending
+        # The row is unique, so a second run would fail. A late failure can leave an attempt unknown.
+        if " fails" not in ending.action and not (is_unexpected and mode == "attempt"):
+            assert outcome(database, send, key) == first, ending
+
+
+@pytest.mark.parametrize("mode", ["transaction", "attempt"])
+@pytest.mark.parametrize("create", [flask_app, django_app, fastapi_app])
+def test_endings(database, monkeypatch, create, mode):
+    for ending in endings():
+        check(database, monkeypatch, create, mode, ending)
