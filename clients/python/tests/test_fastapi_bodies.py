@@ -85,6 +85,8 @@ def test_chunked_upload_is_not_held_in_memory(case, mode, recwarn):
 
     send, body = fastapi_sender(case, mode, endpoint), upload(b"x" * 12 * MEBIBYTE)
     send(upload(b"x"), key="imports")
+    gc.collect()
+    recwarn.clear()
     tracemalloc.start()
     try:
         assert send(body, chunked=True).body == b"%d" % (12 * MEBIBYTE)
