@@ -10,8 +10,9 @@ from flask.views import MethodView
 from flask_sqlalchemy import SQLAlchemy
 from pg_idempotency import UNPROTECTED
 from pg_idempotency.flask import Idempotency, after_commit
-from sqlalchemy import NullPool, QueuePool, select, text
+from sqlalchemy import NullPool, QueuePool, create_engine, select, text
 from sqlalchemy.exc import IntegrityError
+from sqlalchemy.orm import scoped_session, sessionmaker
 
 db = SQLAlchemy(engine_options={"poolclass": NullPool})
 idempotent = Idempotency(session=db.session, scope=lambda: g.user)
@@ -238,3 +239,24 @@ def test_other_database():
     assert (sender(app)({}).status_code, reason(sender(app)(new_key()))) == (200, (500, "configuration"))
     app.config["IDEMPOTENCY_REQUIRE_POSTGRESQL"] = False
     assert sender(app)(new_key()).status_code == 200
+
+
+@pytest.mark.parametrize("session", [lambda: db.session, lambda: db.session()], ids=["scoped_session", "Session"])
+def test_fixture_that_replaces_the_session_and_rolls_back(database, monkeypatch, session):
+    database.execute("DELETE FROM entry")
+    send, key = sender(application(Idempotency(session=session, scope=lambda: g.user)()(create))), new_key()
+    for _ in range(2):
+        with create_engine("postgresql+psycopg2://shop@", poolclass=NullPool).connect() as connection:
+            connection.begin()  # Closing the connection rolls this back.
+            factory = sessionmaker(connection, join_transaction_mode="create_savepoint")
+            monkeypatch.setattr(db, "session", scoped_session(factory))
+            responses = [send(key), send(key)]
+            assert [each.status_code for each in responses] == [200, 200]
+            assert ["Idempotent-Replayed" in each.headers for each in responses] == [False, True]
+            assert connection.scalars(select(Entry.item)).all() == ["a"]
+        assert rows(database) == []
+
+
+def test_nested_adapters_may_name_one_session_in_different_ways(database):
+    inner = Idempotency(session=lambda: db.session, scope=idempotent._scope)
+    compare(database, sender(application(idempotent()(inner()(create)))), 200, "a")

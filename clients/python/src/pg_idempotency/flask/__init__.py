@@ -5,8 +5,9 @@ from functools import partial, wraps
 from typing import Any, TypeVar, Unpack, cast
 
 from flask import Blueprint, Flask, Request, current_app
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, scoped_session
 
+from .._database.drivers import current_session
 from .._http.exemption import unless_exempt
 from .._http.option_checks import check_arguments, check_options
 from .._http.options import Options, Scope
@@ -31,9 +32,10 @@ View = TypeVar("View", bound=Callable[..., Any])
 class Idempotency:
     """Creates decorators that run a view once per Idempotency-Key.
 
-    `session` is the views' scoped_session, such as `db.session`, or a function that returns the request's Session. If
-    `db.session` exists only during a request, as in Alchemical, pass `lambda: db.session`. With `mode="attempt"`, the
-    session only provides the connection settings, and `attempt_pool` can replace it.
+    `session` is the views' scoped_session, such as `db.session`, or a function that returns it or the request's
+    Session. Pass `lambda: db.session` if a test's fixture replaces `db.session`, or if that exists only during a
+    request, as in Alchemical. With `mode="attempt"`, the session only provides the connection settings, and
+    `attempt_pool` can replace it.
 
     `scope()` returns the authenticated user or tenant that the key belongs to: a string of 1 to 255 bytes, an integer,
     a UUID or `UNPROTECTED`. With any other result, the request gets 500. The options are defaults, which each route can
@@ -41,12 +43,17 @@ class Idempotency:
     """
 
     def __init__(
-        self, *, session: Callable[[], Session] | None = None, scope: Callable[[], Scope], **options: Unpack[Options]
+        self,
+        *,
+        session: Callable[[], Session | scoped_session[Any]] | None = None,
+        scope: Callable[[], Scope],
+        **options: Unpack[Options],
     ) -> None:
         check_versions("flask", "sqlalchemy")
         check_arguments(scope=scope, session=session)
         check_options(options)
-        self._session, self._scope, self._options = session, scope, options
+        self._session = None if session is None else lambda: current_session(session())
+        self._scope, self._options = scope, options
 
     def init_app(self, app: Flask) -> None:
         """Adds the middleware that `mode="attempt"` needs. Call it after adding other WSGI middleware."""
