@@ -6,6 +6,7 @@ connections only from an engine that is passed as `attempt_pool` or uses NullPoo
 `send()` uses the same key by default, so a second call is a retry.
 """
 
+import asyncio
 import os
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,7 @@ from fastapi.testclient import TestClient
 from pg_idempotency._attempt import pool
 from pg_idempotency.testing import reset
 from sqlalchemy import NullPool, create_engine, event
-from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 
@@ -217,3 +218,34 @@ def test_reset_inside_a_transaction_frees_committed_keys(case):
             reset(session)
             assert (send().status, send().replayed) == (201, True)
     assert len(case.runs) == 3  # The first request, and one after each reset.
+
+
+def test_reset_commits_its_deletion_although_the_engine_has_execution_options(case):
+    send = case.serve("flask")
+    send()
+    engine = create_engine("postgresql+psycopg://", poolclass=NullPool)
+    with engine.execution_options(isolation_level="REPEATABLE READ").connect() as test_connection:
+        test_connection.begin()  # Closing the connection rolls this back.
+        reset(test_connection)
+    assert not send().replayed
+
+
+@pytest.mark.parametrize("driver", ["asyncpg", "psycopg"])
+@pytest.mark.parametrize("kind", ["connection", "session"])
+def test_reset_through_run_sync_frees_committed_keys(case, driver, kind, logged):
+    engine, opened = create_async_engine(f"postgresql+{driver}://", poolclass=NullPool), []
+    event.listen(engine.sync_engine, "connect", lambda raw, _: opened.append(raw.driver_connection))
+
+    async def reset_and_roll_back(**options):
+        async with engine.execution_options(isolation_level="REPEATABLE READ").connect() as test_connection:
+            await test_connection.begin()
+            target = AsyncSession(test_connection) if kind == "session" else test_connection
+            await target.run_sync(reset, **options)
+
+    send = case.serve("flask")
+    send()
+    asyncio.run(reset_and_roll_back(schema="not installed"))
+    assert send().replayed
+    asyncio.run(reset_and_roll_back())
+    assert (send().replayed, logged("could not")) == (False, [])
+    assert all(raw.is_closed() if driver == "asyncpg" else raw.closed for raw in opened)

@@ -13,6 +13,7 @@ from alembic.operations import Operations
 from pg_idempotency import aio
 from pg_idempotency.testing import reset
 from psycopg.sql import SQL, Identifier, Literal
+from sqlalchemy.ext.asyncio import AsyncSession
 
 SCHEMA = 'Off\'line "%s" :a \\'
 
@@ -43,6 +44,11 @@ def test_reset_of_the_installed_edition(database):
     for _ in range(2):
         assert not package.attempt(database, "reset", "call:v1", "k", {}, id).replayed
         reset(database)
+
+
+def test_reset_of_an_asynchronous_session_advises_run_sync():
+    with pytest.raises(TypeError, match=r"not AsyncSession; .*run_sync\(reset\)"):
+        reset(AsyncSession())
 
 
 def test_other_databases_are_left_alone():

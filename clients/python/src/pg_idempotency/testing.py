@@ -1,9 +1,11 @@
 """Helpers for an application's tests."""
 
 from contextlib import closing
+from functools import partial
+from typing import Any
 
 from ._core.install import install
-from ._database.drivers import Django, Driver, SqlAlchemy, driver
+from ._database.drivers import Django, Driver, SqlAlchemy, async_driver, driver
 from ._database.statements import DEFAULT_SCHEMA, Call, text
 from ._support.log import best_effort
 from ._support.option_forms import checked
@@ -19,6 +21,7 @@ _TABLES = (
     "request_result",
 )
 
+_LIMIT_WAITS = "SET LOCAL lock_timeout = '1 s'"
 # Waiting for a row that the test's transaction has locked would never end.
 _DELETE_ATTEMPTS = """
     WITH attempt AS (
@@ -36,9 +39,11 @@ def reset(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
     Installs the SQL edition if the schema has neither edition, as when migrations are disabled. Commits unless a
     transaction is open, and does nothing on other databases. Inside a transaction of SQLAlchemy or Django, it also
     deletes committed attempts on a second connection, because `mode="attempt"` does not see the test's transaction.
+
+    With SQLAlchemy's asynchronous connection or session, call `await session.run_sync(reset)`.
     """
     schema = checked("schema", schema)
-    database, quoted = driver(connection), '"' + schema.replace('"', '""') + '"'
+    database, quoted = _driver(connection), '"' + schema.replace('"', '""') + '"'
     if not database.is_postgresql():
         return
     # Without parameters, drivers differ in how they treat "%".
@@ -53,8 +58,23 @@ def reset(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
             database.execute(f"DELETE FROM {escaped}.{table}")
 
 
+def _driver(connection: object) -> Driver:
+    try:
+        return driver(connection)
+    except TypeError:  # Its message advises pg_idempotency.aio, which has no reset.
+        raise TypeError(
+            "reset() needs a synchronous psycopg, SQLAlchemy or Django connection or a Session, not "
+            f"{type(connection).__name__}; with an AsyncConnection or AsyncSession of SQLAlchemy, "
+            "call await connection.run_sync(reset)"
+        ) from None
+
+
+def _find_table(quoted: str) -> Call:
+    return Call("pg_catalog", "to_regclass", "*", (text(f"{quoted}.idempotency_record"),))
+
+
 def _is_installed(database: Driver, quoted: str) -> bool:
-    return database.call(Call("pg_catalog", "to_regclass", "*", (text(f"{quoted}.idempotency_record"),)))[0] is not None
+    return database.call(_find_table(quoted))[0] is not None
 
 
 def _delete_attempts(database: Driver, quoted: str, escaped: str) -> None:
@@ -66,10 +86,24 @@ def _delete_attempts(database: Driver, quoted: str, escaped: str) -> None:
     elif isinstance(database, SqlAlchemy):
         from ._attempt.engines import EngineSource
 
-        connection = EngineSource(lambda: database.connection, None).connect()
+        source = EngineSource(lambda: database.connection, None)
+        if database.bind().dialect.is_async:
+            source.run_async(partial(_delete_attempts_async, quoted, escaped))
+            return
+        connection = source.connect()
     else:
         return
     with closing(connection), (other := driver(connection)).transaction():
-        other.execute("SET LOCAL lock_timeout = '1 s'")
+        other.execute(_LIMIT_WAITS)
         if _is_installed(other, quoted):
             other.execute(_DELETE_ATTEMPTS.format(escaped))
+
+
+async def _delete_attempts_async(quoted: str, escaped: str, connection: Any) -> None:
+    try:
+        async with (other := async_driver(connection)).transaction():
+            await other.execute(_LIMIT_WAITS)
+            if (await other.call(_find_table(quoted)))[0] is not None:
+                await other.execute(_DELETE_ATTEMPTS.format(escaped))
+    finally:
+        await connection.close()

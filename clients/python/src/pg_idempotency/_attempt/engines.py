@@ -2,7 +2,7 @@
 
 import asyncio
 import weakref
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, cast
 
@@ -74,15 +74,23 @@ class EngineSource:
             event.listen(self._engine, "engine_disposed", lambda _: (alive := reference()) and alive.close())
 
     def connect(self) -> Any:
-        """Opens a driver connection that has the engine's settings, but belongs to no pool.
+        """Opens a driver connection that has the engine's settings, but belongs to no pool."""
+        return self._open()[0]
+
+    def run_async(self, work: Callable[[Any], Awaitable[None]]) -> None:
+        """Inside run_sync(), awaits `work` with a new connection of an asynchronous driver, which it must close."""
+        self._open()[1].run_async(work)
+
+    def _open(self) -> tuple[Any, Any]:
+        """Returns a new driver connection, and its DBAPI form, which differs for an asynchronous driver.
 
         A copy of the engine's pool has its creator, arguments and event hooks, but none of its connections.
         """
         pooled = self._engine.pool.recreate().connect()
-        connection = pooled.driver_connection
+        connections = pooled.driver_connection, pooled.dbapi_connection
         pooled.commit()  # The application's connect hooks may have changed settings.
         pooled.detach()
-        return connection
+        return connections
 
     async def _connect_async(self) -> Link:
         return await async_link(await _in_greenlet(self.connect))
