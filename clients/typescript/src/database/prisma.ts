@@ -1,9 +1,10 @@
-// The driver for a Prisma client. It uses only two public methods, so Prisma is not a dependency.
+// The driver for a Prisma client. It calls only two public methods, so Prisma is not a dependency.
 import { MAX_TIMER_MS, within } from '../support/timers.js';
 import type { Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
 import type { Query } from './connection.js';
 import { ConfigurationError } from './errors.js';
+import { hasNoNestedTransaction, testTransactionOf, transactionMark } from './prisma-test-proxy.js';
 import { markServerError, type ServerFields } from './server-errors.js';
 import { setupError } from './setup-error.js';
 
@@ -39,12 +40,18 @@ export async function prismaTransaction<Tx, T>(
     );
   }
   const isClient = Boolean((client as { $connect?: unknown }).$connect); // An interactive transaction lacks this method.
+  // Read first, because a proxy may forward to the new transaction once that has begun.
+  const ofTest = isClient ? testTransactionOf(client) : undefined;
   async function workOrAbort(tx: Tx): Promise<T> {
     try {
       const result = work(tx, prismaQuery(tx as Raw));
       return await (isClient ? withTimeLimit(result) : result);
     } catch (error) {
-      await abort(tx as Raw, isClient ? ABORT_ALL_LEVELS : ABORT);
+      // ROLLBACK would end the test's own transaction. Its proxy returns to a savepoint instead.
+      const isInTest = ofTest !== undefined && ofTest === transactionMark(tx);
+      await abort(tx as Raw, isClient && !isInTest ? ABORT_ALL_LEVELS : ABORT);
+      // Checked afterwards, because an aborted transaction can begin no savepoint.
+      if (isInTest && !hasNoNestedTransaction(ofTest)) await abort(tx as Raw, ABORT_ALL_LEVELS);
       throw error;
     }
   }

@@ -1,5 +1,6 @@
 // The core functions on a Prisma client.
 import assert from 'node:assert/strict';
+import { AsyncLocalStorage } from 'node:async_hooks';
 import { spawnSync } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { createRequire } from 'node:module';
@@ -157,29 +158,111 @@ test('a callback that waits for the exhausted pool is rolled back at the time li
   assert.deepEqual([await count(customer), await deliver(write, small)], [0, true]);
 });
 
-test('a nested transaction that returns during the rollback commits nothing', async (t) => {
-  const pool = newPool({ max: 1 });
-  let resume;
-  pool.on('connect', (client) => {
-    const query = client.query.bind(client);
-    client.query = (config, ...rest) => {
-      if (config.text?.startsWith('ROLLBACK TO')) resume();
-      return query(config, ...rest);
-    };
+/** A proxy that looks like `client`, and forwards to the transaction that `current` returns, if any. */
+const forwarding = (client, current, $transaction) =>
+  new Proxy(client, {
+    get: (_, name) => (name === '$transaction' ? $transaction : (current()?.[name] ?? client[name])),
   });
-  const watched = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions });
-  t.after(() => watched.$disconnect());
-  const { customer, write, deliver } = fixture();
-  let nested;
-  async function fail(tx) {
-    await write(tx);
-    nested = tx.$transaction(() => new Promise((resolve) => (resume = resolve))).catch(() => {});
-    await until(() => resume);
-    throw new RangeError();
-  }
-  await assert.rejects(deliver(fail, watched), RangeError);
-  await nested;
-  assert.deepEqual([await count(customer), await deliver(write, watched), await count(customer)], [0, true, 1]);
+
+/** An application's proxy, which keeps the transaction in the asynchronous context. `nest` runs the inner ones. */
+function ambient(client, nest) {
+  const storage = new AsyncLocalStorage();
+  const current = () => storage.getStore();
+  return forwarding(client, current, (work, options) => {
+    const run = (tx) => storage.run(tx, work, tx);
+    return current() ? nest(current(), run) : client.$transaction(run, options);
+  });
+}
+
+const join = (tx, work) => work(tx);
+const nest = (tx, work) => tx.$transaction(work);
+/** A proxy that always forwards to one transaction. */
+const bound = (client, tx, run) =>
+  forwarding(
+    client,
+    () => tx,
+    (work) => run(tx, work),
+  );
+const inside = (proxy, call) => proxy.$transaction(() => call(proxy));
+
+for (const [kind, callOn] of Object.entries({
+  client: (client, call) => call(client),
+  'ambient proxy': (client, call) => call(ambient(client, nest)),
+  'ambient proxy that nests': (client, call) => inside(ambient(client, nest), call),
+  'ambient proxy that joins': (client, call) => inside(ambient(client, join), call),
+  'bound proxy that joins': (client, call) => client.$transaction((tx) => call(bound(client, tx, join))),
+})) {
+  test(`${kind}: a nested transaction that returns during the rollback commits nothing`, async (t) => {
+    const pool = newPool({ max: 1 });
+    let resume;
+    pool.on('connect', (client) => {
+      const query = client.query.bind(client);
+      client.query = (config, ...rest) => {
+        if (config.text?.startsWith('ROLLBACK TO')) resume();
+        return query(config, ...rest);
+      };
+    });
+    const watched = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions });
+    t.after(() => watched.$disconnect());
+    const { customer, write, deliver } = fixture();
+    let nested;
+    async function fail(tx) {
+      await write(tx);
+      nested = tx.$transaction(() => new Promise((resolve) => (resume = resolve))).catch(() => {});
+      await until(() => resume);
+      throw new RangeError();
+    }
+    await assert.rejects(
+      callOn(watched, (db) => deliver(fail, db)),
+      RangeError,
+    );
+    await nested;
+    assert.deepEqual([await count(customer), await deliver(write, watched), await count(customer)], [0, true, 1]);
+  });
+}
+
+test("an ambient proxy that joins commits nothing if a failed callback's savepoint is rolled back", async () => {
+  const { customer, writeAndFail, deliver } = fixture();
+  const proxy = ambient(prisma, join);
+  const fail = (tx) => writeAndFail(tx).finally(() => tx.$executeRaw`SAVEPOINT late`);
+  await proxy.$transaction(async (tx) => {
+    await assert.rejects(deliver(fail, proxy), RangeError);
+    await tx.$executeRaw`ROLLBACK TO late`.catch(() => {});
+  });
+  assert.equal(await count(customer), 0);
+});
+
+/** Runs `work` as a test library's `$transaction` does. */
+async function inSavepoint(tx, work) {
+  await tx.$executeRaw`SAVEPOINT test`;
+  return work(tx).catch((error) => tx.$executeRaw`ROLLBACK TO test`.then(() => Promise.reject(error)));
+}
+
+test("a failed callback keeps the transaction to which a test's proxy forwards", async () => {
+  const { customer, write, writeAndFail, run, deliver } = fixture();
+  const send = (record, db) => attempt(db, customer, 'mail:v1', record.name, {}, () => '', { record });
+  const rolledBack = prisma.$transaction(async (tx) => {
+    await tx.$executeRaw`SET LOCAL idempotency.transactional_tests = on`;
+    const proxy = bound(prisma, tx, inSavepoint);
+    await write(proxy);
+    for (const call of [run, deliver, send]) {
+      await assert.rejects(call(writeAndFail, proxy), RangeError);
+      await call(write, proxy);
+    }
+    assert.equal(await proxy.orders.count({ where: { customer } }), 4);
+    throw new Error('the test has ended');
+  });
+  await assert.rejects(rolledBack, { message: 'the test has ended' });
+  assert.equal(await count(customer), 0);
+});
+
+test("without Prisma's private symbols, a failed callback ends the transaction of a test's proxy", async () => {
+  const { customer, writeAndFail, deliver } = fixture();
+  const get = (target, name) => (typeof name === 'symbol' ? assert.fail('only strings') : target[name]);
+  await prisma.$transaction(async (tx) => {
+    await assert.rejects(deliver(writeAndFail, new Proxy(bound(prisma, tx, inSavepoint), { get })), /3B001/);
+  });
+  assert.equal(await count(customer), 0);
 });
 
 test('a failure ends although an extension swallows errors', async () => {
