@@ -36,6 +36,8 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   private readonly keepsWrites: boolean;
   /** Set once `commitAfter` has sent COMMIT. */
   private commit?: Promise<StepResult[]>;
+  /** Whether a test's wrapper has turned BEGIN into SAVEPOINT. Only then does RELEASE count as the commit. */
+  private isSavepoint = false;
 
   constructor(pool: Pool, client: PoolClient, settings: TransactionSettings, log: Log) {
     const { keepCommittedWrites: isolate, usesContext: autocommits } = settings;
@@ -61,6 +63,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
       await this.send('ROLLBACK');
       return this.sendAll(all);
     });
+    this.isSavepoint = results[0].command === 'SAVEPOINT';
     return results[steps.length - 1].rows[0];
   }
 
@@ -146,21 +149,34 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
   /** Ends the transaction and releases the connection. Returns whether it committed. Throws only if COMMIT fails. */
   async end(commit: boolean): Promise<boolean> {
     this.isOpen = false;
+    // Where COMMIT would roll back, RELEASE fails, and closing the connection would then end the test's transaction.
+    if (commit && this.isSavepoint && !this.commit && !this.pending) commit = !(await this.isAborted());
     let command: string | undefined;
+    let isCommitted: boolean;
     try {
       // ROLLBACK would have to wait for a running query or an open cursor; closing the connection does not.
       if (!this.pending && commit) {
         ({ command } = (await (this.commit ?? this.sendCommit([]))).at(-1)!);
       } else if (!this.pending) {
-        command = (await within(ROLLBACK_MS, this.send('ROLLBACK')))?.command;
+        const result = await within(ROLLBACK_MS, this.send('ROLLBACK'));
+        // A test's wrapper may also release its savepoint, and return that result or both.
+        command = result && this.isSavepoint ? 'ROLLBACK' : result?.command;
       }
     } catch (error) {
       if (commit) throw error;
     } finally {
       // Without `command`, the transaction may still be open. A true argument closes the connection.
       this.client.release(!command || this.mustClose || this.held.size > 0);
-      this.close(command === 'COMMIT');
+      isCommitted = command === 'COMMIT' || (this.isSavepoint && command === 'RELEASE');
+      this.close(isCommitted);
     }
-    return command === 'COMMIT';
+    return isCommitted;
+  }
+
+  private isAborted(): Promise<boolean> {
+    return this.send('SELECT 1').then(
+      () => false,
+      (error: unknown) => sqlstate(error) === IN_FAILED_TRANSACTION,
+    );
   }
 }
