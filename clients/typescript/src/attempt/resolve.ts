@@ -1,4 +1,5 @@
 // Lets an operator reconcile one unknown attempt.
+import { types } from 'node:util';
 import type { ClientBase } from 'pg';
 import { readOptions, type Rules, when } from '../core/option-rules.js';
 import { SCHEMA_ONLY } from '../core/options.js';
@@ -72,7 +73,7 @@ export function toArguments({ status, headers = {}, body = '' }: Resolution): Ar
   if (!isStorableStatus(status)) {
     throw new InvalidArgumentError('response.status must be an integer from 200 to 599');
   }
-  if (typeof body !== 'string' && !(body instanceof Uint8Array)) {
+  if (typeof body !== 'string' && !types.isUint8Array(body)) {
     throw new InvalidArgumentError(
       'response.body must be a string or a Uint8Array; use JSON.stringify() for an object',
     );

@@ -15,6 +15,7 @@ import { checkName } from '../database/names.js';
 import { isConflict, isOutage, isReadOnly } from '../database/outage.js';
 import { classify, isConnectionError, sqlstate } from '../database/server-errors.js';
 import { AWAIT_DURABILITY, type Call, Key, OUTCOME } from '../database/statements.js';
+import { isErrorObject } from '../support/realms.js';
 import { within } from '../support/timers.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { ignore } from '../support/warnings.js';
@@ -199,7 +200,7 @@ async function perform<T, Tx>(
     return await complete(database, worker, reconnection, result, options);
   } catch (error) {
     // The note omits the message, which may contain request data.
-    const note = error instanceof Error ? error.name : 'Error';
+    const note = isErrorObject(error) ? error.name : 'Error';
     const reason = result ? 'the result was not stored' : 'the callback failed';
     if (error instanceof NotPerformedError && !result) await release(worker, reconnection, () => worker.release(note));
     else await fail(worker, reconnection, note, reason);

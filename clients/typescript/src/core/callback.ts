@@ -3,6 +3,7 @@ import { types } from 'node:util';
 import { hasMember } from '../database/connection.js';
 import { ConfigurationError } from '../database/errors.js';
 import { type CallbackKind, watchPool } from '../database/shared-transaction/callback.js';
+import { isErrorObject } from '../support/realms.js';
 import { warnOnce } from '../support/warnings.js';
 import { toResult } from './result.js';
 
@@ -23,7 +24,7 @@ export function rejectGenerator<T>(value: T): T {
 
 /** Checks a callback's result, which will be recorded as a success. An error in a `Result` is intended. */
 export function checkResult<T>(kind: CallbackKind | 'provider', result: T): T {
-  if (result instanceof Error || types.isNativeError(result)) warnOfResult(kind, ERROR);
+  if (isErrorObject(result)) warnOfResult(kind, ERROR);
   else if (isObservable(toResult(result).response)) warnOfResult(kind, OBSERVABLE);
   return rejectGenerator(result);
 }

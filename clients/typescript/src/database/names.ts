@@ -1,4 +1,5 @@
 // Checks the values that identify a record. JavaScript callers can pass anything, and the driver converts it to text.
+import { isErrorObject } from '../support/realms.js';
 import { withEntry } from '../support/troubleshooting.js';
 import { warnOnce } from '../support/warnings.js';
 import { setupError } from './setup-error.js';
@@ -40,7 +41,7 @@ export function toName<T>(argument: Argument, value: T): T | string {
   if (typeof value !== 'object' || !value || ArrayBuffer.isView(value) || 'toPostgres' in value) return value;
   if ('then' in value && typeof value.then === 'function') throw invalid('a promise; await it');
   if (Array.isArray(value) ? value.length : hasJson(value)) return value;
-  const text = typeof value.toString === 'function' && !(value instanceof Error) ? String(value) : '';
+  const text = typeof value.toString === 'function' && !isErrorObject(value) ? String(value) : '';
   if (text && !text.startsWith('[object ')) return text;
   throw invalid('an object that would be stored as {}, or cannot be stored; pass a string');
 }

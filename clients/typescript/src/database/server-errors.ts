@@ -1,5 +1,6 @@
 // Reads the errors of the server and its drivers, and translates them to this package's classes.
 import { shareClass, sharedState } from '../support/copies.js';
+import { isErrorObject } from '../support/realms.js';
 import * as errors from './errors.js';
 import { setupError } from './setup-error.js';
 
@@ -30,10 +31,10 @@ export function markServerError(error: Error, fields: ServerFields): Error {
 
 /** Unwraps the errors of Drizzle and Sequelize, but not an application's own: it has already chosen a response. */
 function driverError(error: unknown): DriverError | undefined {
-  if (!(error instanceof Error)) return undefined;
+  if (!isErrorObject(error)) return undefined;
   if (serverErrors.has(error)) return serverErrors.get(error);
-  if ('sql' in error && 'original' in error && error.original instanceof Error) return error.original;
-  return 'query' in error && error.cause instanceof Error ? error.cause : error;
+  if ('sql' in error && 'original' in error && isErrorObject(error.original)) return error.original;
+  return 'query' in error && isErrorObject(error.cause) ? error.cause : error;
 }
 
 /** Returns the SQLSTATE, or ''. Node's own errors also have a `code`, but no `severity`. */
@@ -44,7 +45,7 @@ export function sqlstate(error: unknown): string {
 
 /** Records that the error is a connection failure, and returns it. node-postgres uses plain errors for those. */
 export function markConnectionError(error: unknown): unknown {
-  if (error instanceof Error) connectionErrors.add(error);
+  if (isErrorObject(error)) connectionErrors.add(error);
   return error;
 }
 

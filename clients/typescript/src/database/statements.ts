@@ -1,4 +1,5 @@
 // The statements that the package sends.
+import { isMapOrSet } from '../support/realms.js';
 import { warnOnce } from '../support/warnings.js';
 import type { Step } from './batch.js';
 import { Columns, type Row } from './columns.js';
@@ -28,7 +29,7 @@ export const jsonb = (value: unknown): Argument => ['jsonb', JSON.stringify(valu
 function toJsonMember(_name: string, member: unknown): unknown {
   if (typeof member === 'bigint') return String(member);
   // Converting them would turn the retries of stored requests into mismatches.
-  if (member instanceof Map || member instanceof Set) {
+  if (isMapOrSet(member)) {
     warnOnce(
       'a Map or Set in a request, message or response is stored as {}, so its content is neither compared nor replayed; ' +
         'convert it to an object or array, which changes the request of keys that are already stored',

@@ -1,4 +1,6 @@
 // Warnings and logged errors.
+import { isErrorObject } from './realms.js';
+
 export type Log = (error: unknown) => void;
 
 export const ignore = (): void => {};
@@ -9,7 +11,7 @@ export function infallible(log: Log): Log {
     try {
       log(error);
     } catch {
-      warn(error instanceof Error ? error.message : 'the function log has thrown an error');
+      warn(isErrorObject(error) ? error.message : 'the function log has thrown an error');
     }
   };
 }
@@ -17,8 +19,12 @@ export function infallible(log: Log): Log {
 /** Passes a warning to `log`, or emits it as a process warning, which Node prints even if the framework's log is off. */
 export function warn(message: string, log?: Log, options?: ErrorOptions): void {
   const warning = Object.assign(new Error(message, options), { name: 'IdempotencyWarning' });
-  if (log) infallible(log)(warning);
-  else process.emitWarning(warning);
+  if (log) return infallible(log)(warning);
+  try {
+    process.emitWarning(warning);
+  } catch {
+    process.emitWarning(message, warning.name); // Node.js rejects the Error of another realm, such as Jest's.
+  }
 }
 
 /** The warnings that this process has given. */

@@ -1,6 +1,7 @@
 // A query that outlives its transaction must fail. The code that sent it may never fail otherwise, and so may have no
 // error handler. Node.js ends the process after such a rejection, so this module handles it.
 import { sharedState } from '../../support/copies.js';
+import { isErrorObject } from '../../support/realms.js';
 import type { Log } from '../../support/warnings.js';
 
 export const ENDED = 'the transaction that held the idempotency key has already ended';
@@ -14,7 +15,7 @@ const HAS_OWN_POLICY = /--unhandled[-_]rejections[= ](?!throw)/.test(FLAGS);
 
 /** Returns the error. An unhandled rejection with it will only be logged, and will not end the process. */
 export function logIfUnhandled<T>(error: T, log: Log): T {
-  if (HAS_OWN_POLICY || !(error instanceof Error)) return error;
+  if (HAS_OWN_POLICY || !isErrorObject(error)) return error;
   logs.set(error, log);
   // Prepended, because a listener that was added with once() is no longer counted after it has run.
   process.off('unhandledRejection', listener).prependListener('unhandledRejection', listener);
@@ -36,7 +37,7 @@ function onRejection(reason: unknown): void {
  * or only copies its message.
  */
 function logFor(reason: unknown, depth = 3): Log | undefined {
-  if (!(reason instanceof Error) || !depth) return undefined;
+  if (!isErrorObject(reason) || !depth) return undefined;
   const inner = [reason.cause, ...Object.values(reason)].map((value) => logFor(value, depth - 1));
   return (
     logs.get(reason) ?? inner.find(Boolean) ?? (String(reason.message).includes(ENDED) ? console.error : undefined)
