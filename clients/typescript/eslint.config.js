@@ -3,7 +3,13 @@ import globals from 'globals';
 import typescript from 'typescript-eslint';
 
 const TO_PROPERTY = 'AssignmentExpression[left.type="MemberExpression"]';
+const BUILT_IN = String.raw`/^((Aggregate|Range|Syntax|Type)?Error|(Uint8)?Array|ArrayBuffer|Date|Function|Map|Object|Promise|RegExp|Set)$/`;
+const WITH_NATIVE_CHECK = 'LogicalExpression[operator="||"]:has(CallExpression[callee.object.name="types"])';
 const RESTRICTED = [
+  {
+    selector: `BinaryExpression[operator="instanceof"][right.name=${BUILT_IN}]:not(${WITH_NATIVE_CHECK} *)`,
+    message: "Under Jest, this is false for Node's own objects. Use src/support/realms.ts, or `types` of node:util.",
+  },
   { selector: '[name="setImmediate"]', message: 'Use src/support/timers.ts.' },
   {
     selector: `${TO_PROPERTY} > :function, ${TO_PROPERTY} > TSAsExpression > :function`,
