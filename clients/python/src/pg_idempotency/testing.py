@@ -63,7 +63,7 @@ def _driver(connection: object) -> Driver:
         return driver(connection)
     except TypeError:  # Its message advises pg_idempotency.aio, which has no reset.
         raise TypeError(
-            "reset() needs a synchronous psycopg, SQLAlchemy or Django connection or a Session, not "
+            "expected a synchronous psycopg, SQLAlchemy or Django connection or a Session, not "
             f"{type(connection).__name__}; with an AsyncConnection or AsyncSession of SQLAlchemy, "
             "call await connection.run_sync(reset)"
         ) from None
