@@ -70,7 +70,12 @@ def stripe(stripe_server):
 @pytest.fixture(scope="session")
 def apps(stripe_server):
     with ExitStack() as running:
-        yield functools.cache(lambda name: running.enter_context(closing(App(name, **stripe_server.environment))))
+
+        @functools.cache
+        def start(name, **environment):
+            return running.enter_context(closing(App(name, **stripe_server.environment, **environment)))
+
+        yield start
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def until(condition):
 
 class App:
     def __init__(self, name, module=None, folder=HERE / "apps", **environment):
-        """The variable WORKER replaces Gunicorn's default worker."""
+        """The variable WORKER replaces Gunicorn's default worker. With HTTP2, a probe accepts HTTP/2 without TLS."""
         self.log = tempfile.NamedTemporaryFile("a+b")
         self.name, self.framework, self.folder = name, name.partition("_")[0], folder
         self.module, self.suffix = module or f"{self.framework}_probe", PROBES[self.framework].suffix
@@ -60,6 +60,8 @@ class App:
         worker = self.environment.get("WORKER", worker)
         # By default, Gunicorn kills a worker that a busy machine has delayed for 30 seconds.
         options = f"{worker} --preload --timeout 0 --no-control-socket --log-level warning --bind 127.0.0.1:{self.port}"
+        if "HTTP2" in self.environment:
+            options += " --http-protocols h2,h1 --http2-cleartext prior-knowledge"
         return [sys.executable, "-m", "gunicorn", *options.split(), f"{self.module}:app"]
 
     def start(self):

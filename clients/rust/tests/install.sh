@@ -54,12 +54,12 @@ edition = "2024"
 [dependencies]
 pg-idempotency = { $2, features = ["executor"] }
 $(grep -E '^(reqwest|serde|sqlx|tokio|tracing-subscriber) ' "$root/examples/http/axum/Cargo.toml")
-$(grep -E '^(futures-sink|thiserror|tracing-core) ' "$root/tests/conformance/apps/axum/Cargo.toml")
+$(grep -E '^(futures-sink|thiserror|tower-http|tracing-core) ' "$root/tests/conformance/apps/axum/Cargo.toml")
 
 [dependencies.axum]
 version = "0.8"
 default-features = false
-features = ["form", "http1", "json", "multipart", "query", "tokio"]
+features = ["form", "http1", "http2", "json", "multipart", "query", "tokio"]
 
 [profile.dev]
 debug = false

@@ -8,28 +8,39 @@ from contextlib import suppress
 if os.environ.get("DRIVER") == "psycopg2":
     sys.modules["psycopg"] = None  # Django prefers psycopg 3 if it can import it.
 
-from django_app import BearerName, Order, app, urlpatterns
+from django_app import MIDDLEWARE, BearerName, Order, urlpatterns
 
 # isort: split
 from asgiref.sync import sync_to_async
 from django.core.asgi import get_asgi_application
+from django.core.wsgi import get_wsgi_application
 from django.db import DatabaseError, connection, transaction
 from django.http import HttpRequest, HttpResponse, StreamingHttpResponse
 from django.urls import path
+from django.utils.deprecation import MiddlewareMixin
 from pg_idempotency import attempt
 from pg_idempotency.django import current_attempt, idempotent
 from probe import BODIES, headers, mounted, steps, variants
 from rest_framework.exceptions import APIException
 from rest_framework.response import Response
 from rest_framework.views import APIView
+from traced import traced_asgi, traced_wsgi
 
+
+class EarlyReader(MiddlewareMixin):
+    def process_view(self, request: HttpRequest, *_: object) -> None:
+        if "X-Read" in request.headers:
+            _ = request.POST if "form" in request.content_type else request.body
+
+
+MIDDLEWARE.append(f"{__name__}.EarlyReader")
 logging.basicConfig()
 connection.settings_dict["ATOMIC_REQUESTS"] = os.environ["APP"] == "django_atomic"
 if IS_ASYNC := os.environ["APP"] == "django_async":
-    app = get_asgi_application()  # noqa: F811
+    app = traced_asgi(get_asgi_application())
     connection.settings_dict["CONN_MAX_AGE"] = 0  # Under ASGI, each request has a new thread.
 else:
-    app = mounted(app)
+    app = traced_wsgi(mounted(get_wsgi_application()))
 
 
 def step(kind, sql):

@@ -7,6 +7,7 @@ import express from 'express';
 import multer from 'multer';
 import { app, idempotent, pool } from '../../../examples/http/dist/express_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
+import { gateOf, traced } from './traced.js';
 
 async function transaction(pool, sql, end) {
   try {
@@ -28,12 +29,15 @@ async function handle(req, res, mode) {
 
 app.use((req, res, next) => {
   res.set('X-Request-Id', randomUUID());
-  next();
+  if (gateOf(req)) gateOf(req).then(next);
+  else next();
 });
+const parsers = express.Router().use(express.urlencoded(), express.raw(), multer().any());
+app.use((req, res, next) => (req.get('X-Read') ? parsers(req, res, next) : next()));
 for (const [name, options] of Object.entries(VARIANTS)) {
   app.all(`/probe/${name}/:name`, idempotent((req, res) => handle(req, res, options.mode), options));
 }
 app.use(['/eu', '/us'], express.Router().post('/probe/default/:name', idempotent((req, res) => handle(req, res))));
 app.post('/upload', multer().single('file'), idempotent((req, res) => res.send(req.file.buffer)));
 app.post('/v1/customers', express.urlencoded(), idempotent(async (req, res) => res.json(await createCustomer(req))));
-app.listen(Number(process.env.PORT), '127.0.0.1');
+traced(app.listen(Number(process.env.PORT), '127.0.0.1'));

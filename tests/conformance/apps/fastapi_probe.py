@@ -12,6 +12,7 @@ from pg_idempotency.fastapi import Idempotency, current_attempt
 from probe import BODIES, headers, steps, variants
 from session_steps import step
 from sqlalchemy import create_engine, orm
+from traced import traced_asgi
 
 sessions = orm.sessionmaker(create_engine("postgresql+psycopg://", pool_size=5, max_overflow=0))
 
@@ -111,6 +112,11 @@ async def create_customer(name: Annotated[str, Form()], customer: Customer, sess
 
 @app.middleware("http")
 async def request_id(request, call_next):
+    if "X-Read" in request.headers:
+        await request.body()
     response = await call_next(request)
     response.headers.append("X-Request-Id", uuid.uuid4().hex)
     return response
+
+
+app = traced_asgi(app)

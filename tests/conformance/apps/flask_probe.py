@@ -7,6 +7,7 @@ from flask_app import Order, app, db, idempotent
 from pg_idempotency.flask import Idempotency, current_attempt
 from probe import BODIES, headers, mounted, steps, variants
 from session_steps import step
+from traced import traced_wsgi
 from werkzeug.exceptions import HTTPException
 
 
@@ -66,7 +67,16 @@ app.wsgi_app = mounted(unescaped_location)
 idempotent.init_app(app)
 
 
+@app.before_request
+def read_early() -> None:
+    if "X-Read" in request.headers:
+        _ = request.form if "form" in request.mimetype else request.get_data()
+
+
 @app.after_request
 def request_id(response):
     response.headers.add("X-Request-Id", uuid.uuid4().hex)
     return response
+
+
+app = traced_wsgi(app)

@@ -1,9 +1,11 @@
 import { randomUUID } from 'node:crypto';
+import http2 from 'node:http2';
 import { Readable } from 'node:stream';
 import { serve } from '@hono/node-server';
 import { HTTPException } from 'hono/http-exception';
 import { app, idempotent, pool } from '../../../examples/http/dist/hono_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
+import { gateOf, traced } from './traced.js';
 
 async function handle(c, mode) {
   const readBody = async () => Buffer.from(await c.req.arrayBuffer());
@@ -14,8 +16,10 @@ async function handle(c, mode) {
   return c.body(body.length ? body : null, status, headers);
 }
 
-app.use((c, next) => {
+app.use(async (c, next) => {
   c.header('X-Request-Id', randomUUID());
+  await gateOf(c.env.incoming);
+  if (c.req.header('X-Read')) await c.req.arrayBuffer();
   return next();
 });
 for (const [name, options] of Object.entries(VARIANTS)) {
@@ -25,4 +29,5 @@ app.post('/upload', idempotent(), async (c) => c.body((await c.req.parseBody()).
 app.post('/v1/customers', idempotent(), async (c) =>
   c.json(await createCustomer(c, c.get('customer'), await c.req.parseBody())),
 );
-serve({ fetch: app.fetch, port: Number(process.env.PORT), hostname: '127.0.0.1' });
+const createServer = process.env.HTTP2 && http2.createServer;
+traced(serve({ fetch: app.fetch, createServer, port: Number(process.env.PORT), hostname: '127.0.0.1' }));

@@ -7,6 +7,7 @@ import { FileInterceptor } from '@nestjs/platform-express';
 import { captureBody, IdempotencyInterceptor } from 'pg-idempotency/nestjs';
 import { authentication, pool, ShopModule } from '../../../examples/http/dist/nestjs_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
+import { gateOf, traced } from './traced.js';
 
 class ProbeController {}
 class ProbeModule {}
@@ -45,6 +46,8 @@ Module({ imports: [ShopModule], controllers: [ProbeController] })(ProbeModule);
 const app = await NestFactory.create(ProbeModule, { logger: ['error', 'warn'] });
 app.use(captureBody, (req, res, next) => {
   res.set('X-Request-Id', randomUUID());
-  next();
+  if (gateOf(req)) gateOf(req).then(next);
+  else next();
 });
+traced(app.getHttpServer());
 await app.listen(Number(process.env.PORT), '127.0.0.1');

@@ -82,6 +82,7 @@ export async function follow(request, { appPool, mode, header, transaction = pla
     if (kind === 'attempt') await attempt(pool, 's', 'charge:v1', 'k', {}, () => process.abort());
     else if (kind === 'not_performed') attemptOf(request).notPerformed();
     else if (kind === 'provider_responded') attemptOf(request).providerResponded();
+    else if (kind === 'print') console.log(sql);
     else if (kind === 'pool') await appPool.query(sql);
     else if (kind === 'plain') await (request.transaction ?? pool).query(sql);
     else if (kind.startsWith('caught')) await pool.query(sql).catch(() => {});

@@ -5,7 +5,7 @@ The handler follows the JSON plan in the header X-Plan. Headers are not fingerpr
     steps   [kind, SQL] pairs. "commit" and "rollback" run the SQL in the handler's own transaction, "plain" runs it
             without one, and "caught" also swallows its error. "attempt" calls attempt(), and "not_performed"
             and "provider_responded" call those methods of a route in attempt mode. In Node, "pool" runs the SQL on the
-            application's pool.
+            application's pool. "print" prints its text, which no rollback can undo.
     raise   an HTTP status to raise after the steps
     status  the status to return
     headers further response headers
@@ -21,9 +21,11 @@ from collections.abc import Iterable
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from wsgiref.util import shift_path_info
 
+from traced import report
+
 
 def observe(event):
-    os.write(1, f"on_outcome {json.dumps(dataclasses.asdict(event))}\n".encode())
+    report(f"on_outcome {json.dumps(dataclasses.asdict(event))}")
     raise RuntimeError("this must not affect the request")
 
 
@@ -33,6 +35,7 @@ VARIANTS = {
     "waiting": {"wait_timeout": 60},
     "rollback": {"rollback_client_errors": True},
     "small": {"max_request_bytes": 1000, "max_response_bytes": 1000},
+    "large": {"max_request_bytes": 32 << 20},
     "impatient": {"response_timeout": 0.2},
     "patient": {"mode": "transaction", "response_timeout": 600},
     "strict": {"operation": "strict:v1"},
@@ -84,6 +87,8 @@ def steps(plan, attempt):
     for kind, sql in plan["steps"]:
         if kind in ("not_performed", "provider_responded"):
             getattr(attempt, kind)()
+        elif kind == "print":
+            report(sql)
         else:
             yield kind, sql
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use std::{env, io};
 
 use axum::body::{Body, Bytes};
-use axum::extract::{DefaultBodyLimit, Multipart, Query, State};
+use axum::extract::{DefaultBodyLimit, Multipart, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, request::Parts};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any, post};
 use axum::{Form, Json, Router, middleware};
@@ -108,6 +109,7 @@ fn print_and_panic(event: &OutcomeEvent) {
 async fn step(connection: &mut PgConnection, kind: &str, sql: &str) -> sqlx::Result<()> {
     let sql = AssertSqlSafe(sql.to_owned());
     match kind {
+        "print" => println!("{}", sql.0),
         "plain" => _ = connection.execute(sql).await?,
         "caught" | "caught orm" => drop(connection.execute(sql).await),
         _ => {
@@ -153,6 +155,24 @@ fn in_query(request: &Parts, name: &str) -> Option<String> {
 
 async fn add_request_id(response: Response) -> impl IntoResponse {
     (axum::response::AppendHeaders([("x-request-id", RandomState::new().hash_one(0))]), response)
+}
+
+/// Follows the headers that traced.py describes. The server could drop a cut request before it reaches the layer, so
+/// this runs it in a task.
+async fn trace(request: Request, next: Next) -> Response {
+    let values =
+        ["x-trace", "x-gate"].map(|name| request.headers().get(name).map(|it| it.to_str().unwrap().to_owned()));
+    let [Some(name), gate] = values else { return next.run(request).await };
+    let traced = async move {
+        println!("arrived {name}");
+        while gate.as_ref().is_some_and(|path| !std::fs::exists(path).unwrap()) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let response = next.run(request).await;
+        println!("finished {name}");
+        response
+    };
+    tokio::spawn(traced).await.unwrap()
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -205,6 +225,7 @@ async fn main() -> io::Result<()> {
         .merge(axum_app::routes(pool))
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::map_response(add_request_id))
-        .layer(CaptureLayer);
+        .layer(CaptureLayer)
+        .layer(middleware::from_fn(trace));
     axum::serve(tokio::net::TcpListener::bind(format!("127.0.0.1:{}", env::var("PORT").unwrap())).await?, app).await
 }
