@@ -15,6 +15,7 @@ mod endings;
 mod events;
 mod faults;
 mod framing;
+mod handler_ends;
 mod install;
 mod layer;
 mod manual;
