@@ -15,6 +15,7 @@ impl Mistake {
     pub const ROUTE_SETUP: Self = Self("a-route-is-not-set-up");
     pub const NESTING: Self = Self("two-adapters-conflict");
     pub const OPTION: Self = Self("an-option-is-rejected");
+    pub const BODY_READ: Self = Self("the-request-body-was-already-read");
     pub const SCOPE: Self = Self("a-scope-is-rejected");
     pub const HANDLER: Self = Self("a-handler-cannot-run-in-the-transaction");
     pub const BYPASS: Self = Self("a-write-bypasses-the-transaction");

@@ -44,7 +44,8 @@ pub(crate) async fn identify(
     }
     let identity = async {
         let key = key.map_err(Error::into_response)?;
-        let fingerprint = Fingerprint::new(request, upload.read().await?, config.fingerprint_secret.as_ref()).await;
+        let body = upload.read(request).await?;
+        let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref()).await;
         let encoded = fingerprint.and_then(|fingerprint| statements::encode_request(&fingerprint));
         Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
     };

@@ -12,11 +12,15 @@ use std::task::{Context, Poll, Waker, ready};
 use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{FromRequest, Request};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Version, request::Parts};
 use axum::response::{IntoResponse, Response};
 use http_body::{Frame, SizeHint};
 
+use super::response::content_length;
 use crate::database::{Detail, Error, Mistake};
+
+const CONSUMED: &str = "the request has a Content-Length, but earlier middleware has left its body empty, so different \
+    requests would look the same; put the bytes back into the request, or add that middleware inside IdempotencyLayer";
 
 /// As a body, it yields what the client has sent, including trailers and errors.
 #[derive(Clone)]
@@ -65,13 +69,18 @@ impl Upload {
     }
 
     /// Returns the whole body, or the response that rejects it.
-    pub async fn read(&self) -> Result<Bytes, Response> {
+    pub async fn read(&self, request: &Parts) -> Result<Bytes, Response> {
         let (announced, limit) = (self.size_hint().lower(), self.lock().limit);
         let too_large = || Error::RequestTooLarge(Detail::new(format!("the request body exceeds {limit} bytes")));
         if announced > limit as u64 {
             return Err(too_large().into_response());
         }
         self.wait().await;
+        if request.version == Version::HTTP_2 {
+            // Older versions of hyper end the body of a canceled stream normally, and drop the request when it next
+            // waits. That must happen before the key is claimed.
+            tokio::task::yield_now().await;
+        }
         let cause = {
             let mut shared = self.lock();
             if shared.discarded.saturating_add(shared.buffer.len()) > limit {
@@ -80,6 +89,10 @@ impl Upload {
                 let message = "middleware added the idempotency key after the body was read; add it outside the layer";
                 return Err(Mistake::ROUTE_SETUP.error(message).into_response());
             } else if !shared.failed {
+                // Any other length may be right, as after decompression.
+                if shared.buffer.is_empty() && content_length(&request.headers).is_some_and(|length| length > 0) {
+                    return Err(Mistake::BODY_READ.error(CONSUMED).into_response());
+                }
                 return Ok(Bytes::copy_from_slice(&shared.buffer));
             }
             shared.last.take().and_then(Result::err)

@@ -7,6 +7,7 @@ mod attempt;
 mod attempt_faults;
 mod attempt_layers;
 mod attempt_mode;
+mod bodies;
 mod cancellation;
 mod cases;
 mod comparison;
