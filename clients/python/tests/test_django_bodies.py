@@ -129,7 +129,7 @@ def test_body_that_is_no_form_is_compared_as_bytes(case, mode):
 def test_empty_form_is_still_a_form(case, mode, logged):
     send = django_sender(case, mode, lambda _: "done")
     assert send(multipart()).status == 200
-    assert send(b"\r\n" + multipart(boundary="other"), "multipart/form-data; boundary=other").replayed
+    assert send(b"preamble\r\n" + multipart(boundary="other"), "multipart/form-data; boundary=other").replayed
     assert not logged("")
 
 

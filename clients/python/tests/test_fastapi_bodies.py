@@ -4,6 +4,7 @@ import gc
 import gzip
 import inspect
 import tracemalloc
+from functools import partial
 from typing import Annotated, Any
 
 import pytest
@@ -53,15 +54,18 @@ def test_handler_can_accept_more_fields(case, mode, framing):
     assert send(fields(1001, boundary="c"), "multipart/form-data; boundary=c").replayed
 
 
-def test_form_above_the_limit_of_the_adapter_is_compared_as_bytes(case, mode, framing, monkeypatch):
-    monkeypatch.setattr(_multipart, "_MAX_PARTS", 2)
-    assert_protected(fastapi_sender(case, mode, reading_form()), fields(3), fields(3, b"2"), **framing)
-
-
 @pytest.mark.skipif("max_part_size" not in inspect.signature(Request.form).parameters, reason="needs Starlette 0.44")
 def test_handler_can_accept_a_larger_field(case, mode, framing):
     send = fastapi_sender(case, mode, reading_form(max_part_size=2 * MEBIBYTE))
     assert_protected(send, fields(1, b"1" * (MEBIBYTE + 1)), fields(1, b"2" * (MEBIBYTE + 1)), **framing)
+    assert send(fields(1, b"1" * (MEBIBYTE + 1), "other"), 'multipart/form-data; boundary="other"').replayed
+
+
+def test_delimiter_may_span_two_chunks(case, mode, monkeypatch):
+    monkeypatch.setattr(_multipart, "_CHUNK_BYTES", 7)
+    send = fastapi_sender(case, mode, reading_form(max_fields=2000))
+    assert send(fields(1001)).status == 200
+    assert send(fields(1001, boundary="a-long-boundary"), "multipart/form-data; boundary=a-long-boundary").replayed
 
 
 def test_digest_does_not_depend_on_the_framing(case, mode, framing):
@@ -78,18 +82,19 @@ def test_compressed_form_is_compared_as_bytes(case, mode, framing):
     assert_protected(fastapi_sender(case, mode, reading_body), *bodies, content_encoding="gzip", **framing)
 
 
-def test_chunked_upload_is_not_held_in_memory(case, mode, recwarn):
+@pytest.mark.parametrize(("encode", "status"), [(upload, 200), (partial(fields, 1), 400)], ids=["file", "field"])
+def test_chunked_form_is_not_held_in_memory(case, mode, recwarn, encode, status):
     async def endpoint(request: Request):
         async with request.form() as form:
             return form["file"].size
 
-    send, body = fastapi_sender(case, mode, endpoint), upload(b"x" * 12 * MEBIBYTE)
+    send, body = fastapi_sender(case, mode, endpoint), encode(b"x" * 12 * MEBIBYTE)
     send(upload(b"x"), key="imports")
     gc.collect()
     recwarn.clear()
     tracemalloc.start()
     try:
-        assert send(body, chunked=True).body == b"%d" % (12 * MEBIBYTE)
+        assert send(body, chunked=True).status == status
         assert tracemalloc.get_traced_memory()[1] < 4 * MEBIBYTE
     finally:
         tracemalloc.stop()

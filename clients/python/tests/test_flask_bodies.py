@@ -1,6 +1,7 @@
 """Request bodies in Flask that are cut, compressed, or read before the adapter."""
 
 import gzip
+import io
 from functools import cached_property
 from importlib.metadata import version
 
@@ -67,6 +68,21 @@ def test_stream_keeps_its_other_methods(case, mode):
     assert send(b"first\na=1", FORM).problem == (500, "configuration"), "it is not reported as cut"
 
 
+def test_stream_accepts_its_size_by_keyword(case, mode):
+    assert flask_sender(case, mode, lambda request: request.stream.read(size=2))(b"abc", key=None).body == b"ab"
+
+
+def test_hook_can_replace_the_stream_and_its_length(case, mode):
+    def decompress():
+        environ = flask.request.environ
+        data = gzip.decompress(environ["wsgi.input"].read())
+        environ |= {"wsgi.input": io.BytesIO(data), "CONTENT_LENGTH": str(len(data))}
+
+    send = flask_sender(case, mode, lambda request: str(request.content_length), prepare=before(decompress))
+    assert_protected(send, gzip.compress(b"[1]"), gzip.compress(b"[2]"), "application/json", **GZIP)
+    assert case.runs == ["3", "3"]
+
+
 def test_form_from_a_decompressing_stream_may_be_shorter(case, mode):
     send = flask_sender(case, mode, lambda request: request.form["a"], prepare=before(EARLIER["csrf"]))
     assert send(gzip.compress(b"a=1"), FORM, stream=Socket(b"a=1"), **GZIP) == (200, False, b"1")
@@ -75,6 +91,16 @@ def test_form_from_a_decompressing_stream_may_be_shorter(case, mode):
 def test_compressed_form_is_compared_as_bytes(case, mode):
     send = flask_sender(case, mode, lambda request: gzip.decompress(request.get_data()))
     assert_protected(send, gzip.compress(upload(b"1" * 100)), gzip.compress(upload(b"2" * 100)), **GZIP)
+
+
+def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode):
+    """Deflate stores incompressible data unchanged, so the parser can find the last file."""
+
+    def compressed(amount):
+        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
+
+    send = flask_sender(case, mode, lambda request: gzip.decompress(request.get_data()))
+    assert_protected(send, compressed(b"1"), compressed(b"9"), **GZIP)
 
 
 def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):
@@ -95,7 +121,7 @@ def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mo
 def test_empty_form_is_still_a_form(case, mode):
     send = flask_sender(case, mode, lambda _: "done")
     assert send(multipart()).status == 200
-    assert send(b"--c\r\n\r\n--c--\r\n", "multipart/form-data; boundary=c").replayed
+    assert send(b"preamble\r\n--c\r\n\r\n--c--\r\n", "multipart/form-data; boundary=c").replayed
 
 
 @pytest.mark.parametrize("head", [b'filename="a.png"', b"other=1"], ids=["file", "field"])

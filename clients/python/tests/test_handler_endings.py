@@ -217,6 +217,7 @@ def fastapi_app(ending, options, _monkeypatch):
         app.add_exception_handler(ending.catches, lambda *_: handled(ending, fastapi.Response))
     if ending.middleware != "none":
         app.middleware("http")(middleware)
+    app.add_middleware(lambda app: lambda scope, *channels: app(dict(scope), *channels))  # It copies the scope.
     return lambda key: asyncio.run(call_asgi(app, key))
 
 
@@ -286,3 +287,23 @@ def check(database, monkeypatch, create, mode, ending):
 def test_endings(database, monkeypatch, create, mode):
     for ending in endings():
         check(database, monkeypatch, create, mode, ending)
+
+
+def test_error_handler_of_django_cannot_turn_a_failed_commit_into_a_success(database, monkeypatch):
+    def view(_request):
+        Entry.objects.create(item="a")
+        with connection.cursor() as cursor:
+            cursor.execute("INSERT INTO over_quota VALUES (1)")
+        return HttpResponse()
+
+    database.execute("""
+        DELETE FROM entry;
+        CREATE TABLE over_quota (id integer);
+        GRANT INSERT ON over_quota TO shop;
+        CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'over quota'; END $$;
+        CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON over_quota INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION reject()""")
+    monkeypatch.setattr(DjangoMiddleware, "ending", Ending("returns", 200, "303", Exception, "plain", "none"))
+    monkeypatch.setattr(settings, "MIDDLEWARE", [f"{__name__}.DjangoMiddleware"])
+    route(pg_idempotency.django.idempotent(mode="transaction", scope=lambda _: "ada")(view))
+    assert (call_wsgi(WSGIHandler(), uuid.uuid4().hex)[0], rows(database)) == (500, [])

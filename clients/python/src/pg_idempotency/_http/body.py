@@ -1,9 +1,13 @@
 """Recognizes a request body that is cut or could not be read. Its fingerprint would not identify the request."""
 
+import re
+
 from ..errors import ConfigurationError, InvalidArgumentError, setup_error
 
-# Two delimiters with a boundary of 70 characters, the most that RFC 2046 allows, fit several times.
+# This leaves room for a preamble, and for delimiters with the longest boundary, which has 70 characters.
 MAX_EMPTY_FORM_BYTES = 1024
+_find_last_delimiter = re.compile(rb"(?m)^--.+--").search
+starts_with_delimiter = re.compile(rb"\s*--").match
 
 
 def cut_error() -> InvalidArgumentError:
@@ -26,5 +30,12 @@ def can_be_cut(wsgi_input: object) -> bool:
 
 
 def is_empty_form(data: bytes) -> bool:
-    """Whether a multipart body has only delimiters. Parsers also return an empty form for a body they cannot read."""
-    return len(data) <= MAX_EMPTY_FORM_BYTES and all(line[:2] in (b"", b"--") for line in data.splitlines())
+    """Whether a multipart body has no parts. Parsers also return an empty form for a body that they cannot read."""
+    if len(data) > MAX_EMPTY_FORM_BYTES or b"content-disposition" in data.lower():
+        return False
+    return not data.strip() or bool(_find_last_delimiter(data))
+
+
+def is_compressed_form(data: bytes, content_encoding: str | None) -> bool:
+    """Whether no middleware has decoded a multipart body. A parser would find the parts that compression has kept."""
+    return bool(data) and (content_encoding or "identity") != "identity" and not starts_with_delimiter(data)

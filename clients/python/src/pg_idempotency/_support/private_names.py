@@ -42,6 +42,7 @@ OPTIONAL = [
     "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
     "sqlalchemy.pool:QueuePool _invalidate _max_overflow",
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
+    "starlette.requests:Request _form",
     "werkzeug.wrappers.request:Request _cached_data",
 ]
 _LISTENERS = "sqlalchemy.event.attr._ListenerCollection"
@@ -208,6 +209,11 @@ def is_ninja_operation(view: object) -> bool:
 def has_cached_data(request: object) -> bool:
     """Whether Werkzeug's get_data() has kept the body."""
     return hasattr(request, "_cached_data")
+
+
+def has_cached_form(request: object) -> bool:
+    """Whether Starlette's form() has parsed the body."""
+    return getattr(request, "_form", None) is not None
 
 
 def route_dependant(scope: Any) -> Any:

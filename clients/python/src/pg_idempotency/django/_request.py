@@ -1,6 +1,5 @@
 """The key and the fingerprint of a Django or REST framework request."""
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from io import BytesIO
@@ -15,15 +14,19 @@ from django.utils.encoding import force_bytes
 
 from .. import http
 from .._database.drivers import is_instance
-from .._http.body import MAX_EMPTY_FORM_BYTES, already_read_error, is_empty_form
+from .._http.body import (
+    MAX_EMPTY_FORM_BYTES,
+    already_read_error,
+    is_compressed_form,
+    is_empty_form,
+    starts_with_delimiter,
+)
 from .._http.fingerprint import MULTIPART, bytes_digest, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from .._support.log import warn_once
 from .._support.private_names import has_lost_body, wrapped_request
 from ..errors import InvalidArgumentError, RequestTooLargeError
 from ._input import check_whole
-
-_starts_with_delimiter = re.compile(rb"\s*--").match
 
 
 def request_of(arguments: tuple[Any, ...]) -> Any:
@@ -111,16 +114,14 @@ def _multipart_digest(request: Any, length: int) -> str:
     if length <= MAX_REQUEST_BYTES:
         with suppress(RawPostDataException, RequestDataTooBig):
             data = request.body  # Keeps the bytes for a view that reads them.
-    raw = data if data and not _starts_with_delimiter(data) else None
-    # Django's parser would reject or misread a compressed body. A parser of REST framework may decompress it.
-    if raw and request.META.get("HTTP_CONTENT_ENCODING") and not is_api_request(request):
-        return bytes_digest([raw])
+    # A parser of REST framework may decompress the body.
+    if data and is_compressed_form(data, request.META.get("HTTP_CONTENT_ENCODING")) and not is_api_request(request):
+        return bytes_digest([data])
     fields, files = _multipart_form(request)
     check_whole(django_request(request))
-    is_empty = not (fields or files)
-    if raw and is_empty:
-        return bytes_digest([raw])
-    if is_empty and (length > MAX_EMPTY_FORM_BYTES if data is None else not is_empty_form(data)):
+    if not (fields or files) and (length > MAX_EMPTY_FORM_BYTES if data is None else not is_empty_form(data)):
+        if data and not starts_with_delimiter(data):
+            return bytes_digest([data])
         warn_once(
             f"{route_name(request)} got a multipart form of which Django has kept no part, so a key that is reused "
             "for another upload gets a replay; an upload handler must return each file that it accepts"

@@ -4,6 +4,7 @@ A request caches its form with the limits of the first call of form(). So the ad
 handler's own call decides about the limits.
 """
 
+import re
 import weakref
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
@@ -19,40 +20,46 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 from .._http.body import MAX_EMPTY_FORM_BYTES, is_empty_form
 from .._http.fingerprint import Part, bytes_digest, multipart_digest
 from .._http.route import MAX_REQUEST_BYTES
+from .._support.private_names import has_cached_form
 
 _CHUNK_BYTES = 65536
-# These are well above Starlette's defaults. A form that exceeds them is hashed as bytes, which needs no memory.
-_MAX_PARTS, _MAX_FIELD_BYTES = 10_000, 16 * 1024 * 1024
+_find_boundary = re.compile(r'boundary\s*=\s*"?([^";]+)', re.IGNORECASE).search
 
 
 async def upload_digest(request: Request, length: int) -> str:
     """Raises `RuntimeError` if the application has consumed the stream without parsing it."""
-    try:
-        has_boundary = "boundary" in request.headers["content-type"].lower()
-        body = await _keep_body(request, length) if has_boundary else None
-    except RuntimeError:
-        body = None
-    if body is None:  # Returns the form that the application has parsed, or else raises Starlette's error.
+    boundary = _find_boundary(request.headers["content-type"])
+    if has_cached_form(request) or not boundary:  # Without a boundary, Starlette raises its usual error.
         return await to_thread.run_sync(multipart_digest, _parts(await request.form()))
-    parser = MultiPartParser(request.headers, request.stream(), max_files=_MAX_PARTS, max_fields=_MAX_PARTS)
-    parser.max_part_size = _MAX_FIELD_BYTES  # Before Starlette 0.44, this is not an argument.
+    body = await _keep_body(request, length)
     try:
-        form = await parser.parse()
+        form = await MultiPartParser(request.headers, request.stream()).parse()
     except (MultiPartException, ValueError):
-        return await to_thread.run_sync(bytes_digest, _chunks(body))
-    return await to_thread.run_sync(_digest_and_close, form, body)
+        # The handler may have higher limits than the defaults, but a key must not make us use that much memory.
+        form = FormData()
+    return await to_thread.run_sync(_digest_and_close, form, body, b"--" + boundary[1].encode("latin-1"))
 
 
-def _digest_and_close(form: FormData, body: IO[bytes]) -> str:
+def _digest_and_close(form: FormData, body: IO[bytes], delimiter: bytes) -> str:
     try:
         body.seek(0)
         if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
             return multipart_digest(_parts(form))
-        return bytes_digest(_chunks(body))
+        return bytes_digest(_without_boundary(body, delimiter))
     finally:
         for _, value in form.multi_items():
             if not isinstance(value, str):
                 value.file.close()
+
+
+def _without_boundary(body: IO[bytes], delimiter: bytes) -> Iterator[bytes]:
+    """Yields the body with "--" for each delimiter, because a client chooses a new boundary for its retry."""
+    rest = b""
+    for chunk in _chunks(body):
+        *complete, rest = (rest + chunk).split(delimiter)
+        yield b"--".join([*complete, rest[: -len(delimiter)]])
+        rest = rest[-len(delimiter) :]  # It may be the start of a delimiter.
+    yield rest
 
 
 async def _keep_body(request: Request, length: int) -> IO[bytes]:

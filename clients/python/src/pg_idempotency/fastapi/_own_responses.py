@@ -6,8 +6,8 @@ from fastapi import Response
 
 from .. import http
 
-CHECK_STATUS = "pg_idempotency.check_status"
-"""In the ASGI scope of a request whose exception has rolled back its writes: a function that rejects a success."""
+STATUS_CHECKS = "pg_idempotency.status_checks"
+"""In the ASGI scope: a list of functions that reject a success, because an exception has rolled back the writes."""
 
 
 def starlette_response(source: http.Response) -> Response:

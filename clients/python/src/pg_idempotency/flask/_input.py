@@ -8,6 +8,7 @@ from typing import Any
 from wsgiref.types import WSGIEnvironment
 
 from flask import request, request_started
+from werkzeug.wsgi import get_content_length
 
 from .._http.body import can_be_cut
 from .._http.route import SAFE_METHODS
@@ -28,7 +29,8 @@ def _count_input(_app: object, **_details: object) -> None:
         return
     # A sub-request with a copy of the environ has its own stream, or one that has been read.
     environ.pop(_INPUT, None)
-    if (length := request.content_length) and can_be_cut(environ["wsgi.input"]):
+    # request.content_length would cache a value that a before_request function may still correct.
+    if (length := get_content_length(environ)) and can_be_cut(environ["wsgi.input"]):
         environ["wsgi.input"] = environ[_INPUT] = _CountedInput(environ["wsgi.input"], length)
 
 
@@ -38,10 +40,10 @@ class _CountedInput:
     def __init__(self, stream: Any, length: int) -> None:
         self._stream, self.missing, self.has_ended = stream, length, False
 
-    def read(self, *arguments: int | None) -> bytes:
-        data: bytes = self._stream.read(*arguments)
+    def read(self, *arguments: int | None, **keywords: int | None) -> bytes:
+        data: bytes = self._stream.read(*arguments, **keywords)
         self.missing -= len(data)
-        size = arguments[0] if arguments else None
+        size = next(iter((*arguments, *keywords.values())), None)
         self.has_ended = size is None or size < 0 or len(data) < size
         return data
 

@@ -9,7 +9,7 @@ from typing import Any
 from flask import after_this_request, request
 
 from .. import http
-from .._http.body import already_read_error, cut_error, is_empty_form
+from .._http.body import already_read_error, cut_error, is_compressed_form, is_empty_form
 from .._http.fingerprint import MULTIPART, bytes_digest, form_digest
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from .._support.log import warn_once
@@ -69,7 +69,8 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
             raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
         if is_large_upload and not is_parsed:  # The parser has consumed its bytes.
             raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
-        is_form = request.form or request.files or is_empty_form(data)
+        is_compressed = is_compressed_form(data, request.content_encoding)
+        is_form = not is_compressed and (request.form or request.files or is_empty_form(data))
         body = http.multipart_digest(_parts()) if is_form else bytes_digest([data])
     elif is_parsed:  # Flask has parsed it without keeping its bytes.
         body = form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))

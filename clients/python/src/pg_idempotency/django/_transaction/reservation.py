@@ -252,6 +252,7 @@ class Exchange(Reservation):
                 if self.has_committed:
                     self._note_completion()
                 else:
+                    self.lost_writes = any(self.guard.work)
                     self.explain_failed_commit(error)
                 raise
             self.matches_response = True

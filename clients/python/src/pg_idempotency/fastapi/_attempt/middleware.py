@@ -32,7 +32,7 @@ from ..._http.status import is_server_error
 from ..._support.blocking import running_loop
 from ..._support.replaced import replaced
 from .._input import Input
-from .._own_responses import CHECK_STATUS, decoded, encoded, starlette_response
+from .._own_responses import STATUS_CHECKS, decoded, encoded, starlette_response
 from .._request import is_async
 
 # The outcome is known only when the dependencies have exited, which is after the background tasks.
@@ -88,7 +88,7 @@ class _CatchAll:
         else:
             response = await run_in_threadpool(self._handler, request, error)
         try:
-            if check_status := request.scope.get(CHECK_STATUS):
+            for check_status in request.scope.get(STATUS_CHECKS, ()):
                 check_status(response.status_code)
         except Exception as failure:
             if not (problem := http.problem(failure)):
@@ -147,6 +147,7 @@ class StoreResponses:
         if scope["type"] != "http" or scope["method"] in SAFE_METHODS or is_enclosed(scope):
             return await self.app(scope, receive, send)
         exchange = scope[NAME] = AsgiExchange(Input(scope, receive).receive, send)
+        scope[STATUS_CHECKS] = []  # It is created here, because inner middleware can copy the scope.
         may_have_key = None in key_headers or any(name in key_headers for name, _ in scope["headers"])
         if may_have_key and running_loop():
             return await _outlasting_disconnect(self._serve(scope, exchange), exchange)

@@ -40,7 +40,7 @@ from ..._legacy.routes import keeps_writes_after
 from ..._support.versions import too_old
 from ..._transaction.session import SessionReservation
 from ...errors import ConfigurationError, UnavailableError, classify, setup_error
-from .._own_responses import CHECK_STATUS, decoded, encoded
+from .._own_responses import STATUS_CHECKS, decoded, encoded
 from . import scheduling
 from .scheduling import Schedule
 
@@ -323,7 +323,8 @@ class HoldResponses:
             await exchange.close()
             if exchange.reservation and exchange.reservation.lost_writes and not exchange.started:
                 # Starlette calls the application's handler for all exceptions outside this middleware.
-                exchange.reservation.raised, scope[CHECK_STATUS] = True, exchange.reservation.check_status
+                exchange.reservation.raised = True
+                scope.get(STATUS_CHECKS, []).append(exchange.reservation.check_status)
             scheduling.current.reset(token)
             if exchange.report and not exchange.replacement:  # Does nothing if a response has started.
                 exchange.report.end(500)
