@@ -183,11 +183,16 @@ for (const [kind, adapt] of Object.entries({ plain: (db) => db, Drizzle: (db) =>
   });
 }
 
+/** A driver object whose statements pass through `intercept`. */
+function driverWith(pool, intercept) {
+  const driver = fromDrizzle(drizzle(pool));
+  return { transaction: (work) => driver.transaction((tx, query) => work(tx, intercept(query))) };
+}
+
 test('record runs if a load balancer sends SHOW to a standby despite the SET', async (t) => {
   const { pool, warnings, call } = await setUp(t);
-  const driver = fromDrizzle(drizzle(pool));
   const balanced = (query) => (text, values) => query(text.replace(/^SHOW .*/, "SELECT 'on'"), values);
-  const database = { transaction: (work) => driver.transaction((tx, query) => work(tx, balanced(query))) };
+  const database = driverWith(pool, balanced);
   const record = t.mock.fn();
   const { state } = await call(() => 'paid', { record }, database);
   assert.deepEqual([state, record.mock.callCount(), warnings], ['completed', 1, []]);
@@ -195,11 +200,42 @@ test('record runs if a load balancer sends SHOW to a standby despite the SET', a
 
 test('record waits for a standby that rejects the queries of a serializable transaction', async (t) => {
   const { pool, call } = await setUp(t);
-  const driver = fromDrizzle(drizzle(pool));
   const ofStandby = ["SELECT 'on'", "SELECT fail('0A000')"];
   const standby = (query) => (text, values) => query((/read_only/.test(text) && ofStandby.shift()) || text, values);
-  const database = { transaction: (work) => driver.transaction((tx, query) => work(tx, standby(query))) };
+  const database = driverWith(pool, standby);
   assert.deepEqual([(await call(() => 'paid', { record() {} }, database)).state, ofStandby], ['completed', []]);
+});
+
+test('record runs with a driver object that rejects a result without rows', async (t) => {
+  const { pool, call } = await setUp(t);
+  const requireRows = (rows) => (rows.length ? rows : Promise.reject(new Error('no rows')));
+  const database = driverWith(pool, (query) => (text, values) => query(text, values).then(requireRows));
+  const record = t.mock.fn();
+  assert.deepEqual([(await call(() => 'paid', { record }, database)).state, record.mock.callCount()], ['completed', 1]);
+});
+
+test("the server's error in the check before record is reported, also if a driver object drops its code", async (t) => {
+  const { pool, call } = await setUp(t);
+  const wrap = (error) => Promise.reject(new Error((error.cause ?? error).message));
+  const failing = (query) => (text, values) =>
+    query(text.replace(/^SET .*/, "SELECT fail('42501')"), values).catch(wrap);
+  await assert.rejects(
+    call(() => 'paid', { record: assert.fail }, driverWith(pool, failing)),
+    ({ cause }) => cause.message === 'failed',
+  );
+});
+
+test('record does not run in a transaction whose check has lost the connection', async (t) => {
+  const { pool, call } = await setUp(t);
+  const errors = [Object.assign(new Error('closed'), { code: 'CONNECTION_CLOSED' })];
+  const sent = [];
+  const losing = (query) => (text, values) => {
+    if (!/^(SET|SHOW) /.test(text)) return query(text, values);
+    sent.push(text.split(' ')[0]);
+    return errors.length ? Promise.reject(errors.pop()) : query(text, values);
+  };
+  await call(() => 'paid', { record: () => void sent.push('record') }, driverWith(pool, losing));
+  assert.deepEqual(sent, ['SET', 'SET', 'SHOW', 'record']);
 });
 
 test('a rejected claim costs attempt() one connection, and a route two', async (t) => {
