@@ -81,7 +81,7 @@ export function inAttempt(options: RouteOptions<Context>): MiddlewareHandler {
       missing: isHono3(c) ? 'upgrade to Hono 4 or later' : capture ? undefined : INSTALL,
       header: (name) => c.req.header(name),
       pattern: () => patternOf(c),
-      fingerprint: (maxRequestBytes) => honoFingerprint(c.req, maxRequestBytes),
+      fingerprint: (maxRequestBytes) => honoFingerprint(c, maxRequestBytes),
       outerHeaders: () => [...outerHeadersOf(c)],
       hasResponded: () => c.finalized || Boolean(capture?.hasResponded),
     };

@@ -69,7 +69,7 @@ class HonoExchange extends WebExchange<Context> {
   }
 
   override fingerprint(maxRequestBytes?: number): Promise<Fingerprint> {
-    return honoFingerprint(this.request.req, maxRequestBytes);
+    return honoFingerprint(this.request, maxRequestBytes);
   }
 
   watchErrorStatus(listener: (status?: number) => void): void {

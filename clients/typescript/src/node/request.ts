@@ -2,10 +2,16 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { finished } from 'node:stream';
 import { formerRequests } from '../core/former-request.js';
-import { setupError } from '../database/setup-error.js';
 import { Bytes } from '../http/bytes.js';
 import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
-import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
+import { isCut } from '../http/fingerprint/cut.js';
+import {
+  alreadyReadError,
+  type Fingerprint,
+  incompleteError,
+  toFingerprint,
+  tooLargeError,
+} from '../http/fingerprint/request.js';
 import { mayHaveKey } from '../http/key.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import type { Incoming } from '../http/route.js';
@@ -14,12 +20,16 @@ import { ignore, type Log } from '../support/warnings.js';
 import { rawResponse, type Reply, wrap } from './response.js';
 
 interface Observation {
-  digest: BodyDigest;
+  /** Depends on the headers, so `observeBodyEarly` leaves it unset. */
+  digest?: BodyDigest;
   size: number;
   result?: Promise<string>;
   /** Set if releases up to 0.9.0 took the body for empty. */
   seemedEmpty?: boolean;
 }
+
+const NOT_IN_STREAM =
+  'the request has a Content-Length, but its stream is empty; make the platform or the test pass the body as a stream';
 
 const OBSERVATION = Symbol('observation');
 
@@ -62,6 +72,12 @@ export class NodeIncoming<Request extends object> implements Incoming<Request> {
 
 /** Hashes the body of a request that may have a key while any body parser reads it. Call it before the parser. */
 export function observeBody(request: IncomingMessage): void {
+  const observation = mayHaveKey(request) && observe(request);
+  if (observation) observation.digest ??= digestFor(request);
+}
+
+/** Like `observeBody`, but the application can still correct the headers until that is called or reading begins. */
+export function observeBodyEarly(request: IncomingMessage): void {
   if (mayHaveKey(request)) observe(request);
 }
 
@@ -70,14 +86,14 @@ const digestFor = ({ headers }: IncomingMessage) => bodyDigest(headers['content-
 /** Starts hashing the body as it is read, once per request. Returns undefined if reading has already begun. */
 function observe(request: Observed): Observation | undefined {
   if (request[OBSERVATION] || request.readableDidRead) return request[OBSERVATION];
-  const observation: Observation = { digest: digestFor(request), size: 0 };
+  const observation: Observation = { digest: undefined, size: 0 };
   request[OBSERVATION] = observation;
   // A 'data' listener would start the stream before the parser is ready.
   wrap(request, 'emit', (args, emit) => {
     if (args[0] === 'data' && !observation.result) {
       const chunk = toBuffer(request, args[1] as Buffer | string);
       observation.size += chunk.length;
-      observation.digest.update(chunk);
+      (observation.digest ??= digestFor(request)).update(chunk);
     }
     return emit(...args);
   });
@@ -100,12 +116,10 @@ export async function fingerprint(
   request: IncomingMessage & { originalUrl?: string },
   maxRequestBytes = MAX_REQUEST_BYTES,
 ): Promise<Fingerprint> {
-  const observation = observe(request) ?? observeRawBody(request);
-  if (!observation)
-    throw setupError(
-      'the request body was already read; add captureBody before the parser',
-      'the-request-body-was-already-read',
-    );
+  const streamed = observe(request);
+  const observation = streamed ?? observeRawBody(request);
+  if (!observation) throw alreadyReadError('add captureBody before the parser');
+  observation.digest ??= digestFor(request);
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
   const isDrained = () => hasArrived(request) && !request.readableLength;
@@ -119,6 +133,10 @@ export async function fingerprint(
   if (tooLarge()) {
     request.resume();
     throw tooLargeError(maxRequestBytes);
+  }
+  if (!observation.result && observation.size !== declared) {
+    if (isCut(request)) throw incompleteError();
+    if (streamed && declared > 0 && !observation.size) throw alreadyReadError(NOT_IN_STREAM);
   }
   observation.result ??= observation.digest.finish();
   const target = request.originalUrl ?? request.url ?? '';

@@ -1,7 +1,14 @@
 // The body and the fingerprint of a Fetch API request.
-import { setupError } from '../database/setup-error.js';
+import type { IncomingMessage } from 'node:http';
 import { bodyDigest } from '../http/fingerprint/body.js';
-import { type Fingerprint, incompleteError, toFingerprint, tooLargeError } from '../http/fingerprint/request.js';
+import { isCut } from '../http/fingerprint/cut.js';
+import {
+  alreadyReadError,
+  type Fingerprint,
+  incompleteError,
+  toFingerprint,
+  tooLargeError,
+} from '../http/fingerprint/request.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import { ignore } from '../support/warnings.js';
 
@@ -14,23 +21,57 @@ export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
   return clone.body;
 }
 
-/** Reads a clone of the request, so that the handler can still read the body. */
-export async function webFingerprint(request: Request, maxRequestBytes = MAX_REQUEST_BYTES): Promise<Fingerprint> {
-  if (request.bodyUsed) {
-    throw setupError(
-      'the request body was already read; let earlier code, such as a signature check, read request.clone() instead',
-      'the-request-body-was-already-read',
-    );
-  }
+/** Reads a clone of the request, so that the handler can still read the body. `incoming` is Node's own request. */
+export async function webFingerprint(
+  request: Request,
+  maxRequestBytes = MAX_REQUEST_BYTES,
+  incoming?: IncomingMessage,
+): Promise<Fingerprint> {
+  if (request.bodyUsed)
+    throw alreadyReadError('let earlier code, such as a signature check, read request.clone() instead');
   const header = (name: string) => request.headers.get(name) ?? undefined;
-  if (Number(header('content-length')) > maxRequestBytes) throw tooLargeError(maxRequestBytes);
+  const declared = Number(header('content-length'));
+  if (declared > maxRequestBytes) throw tooLargeError(maxRequestBytes);
   const digest = bodyDigest(header('content-type'), header('content-encoding'));
-  const isWhole = await read(cloneBody(request), maxRequestBytes, (chunk) => digest.update(chunk)).catch((cause) => {
+  const body = cloneBody(request);
+  let size = 0;
+  const update = (chunk: Buffer) => {
+    size += chunk.length;
+    digest.update(chunk);
+  };
+  const fits = await read(body, maxRequestBytes, update).catch((cause) => {
     throw incompleteError(cause);
   });
-  if (!isWhole) throw tooLargeError(maxRequestBytes);
+  if (!fits) throw tooLargeError(maxRequestBytes);
+  if (body && size !== declared) requireWholeBody(request, size, declared, incoming);
   const { pathname, search } = new URL(request.url);
   return toFingerprint(request.method, pathname + search, await digest.finish());
+}
+
+/**
+ * Throws if a body that has ended normally lacks bytes. A server can present it that way after a disconnect, or after
+ * other code has read Node's own request. A short body alone proves nothing, because middleware may have rewritten it.
+ */
+function requireWholeBody(request: Request, size: number, declared: number, incoming?: IncomingMessage): void {
+  const source = sourceOf(request);
+  incoming ??= source;
+  const isShort = size < declared || (!size && request.headers.has('transfer-encoding'));
+  if (incoming ? isCut(incoming) : isShort && request.signal.aborted) throw incompleteError();
+  // Hono's server prefers a platform's `rawBody`, which is decompressed.
+  if (source && Buffer.isBuffer(source.rawBody)) return;
+  const hasLostAll = !size && (declared > 0 || incoming?.readableDidRead);
+  if (hasLostAll || (source && size < declared)) {
+    throw alreadyReadError(
+      "let earlier code read request.clone() instead of Node's own request, such as c.env.incoming",
+    );
+  }
+}
+
+/** Returns the Node request from which an unmodified request of Hono's server reads. It is kept under a symbol. */
+function sourceOf(request: Request): (IncomingMessage & { rawBody?: unknown }) | undefined {
+  return Object.getOwnPropertySymbols(request)
+    .map((symbol) => Reflect.get(request, symbol) as IncomingMessage | undefined)
+    .find((member) => member?.httpVersionMajor);
 }
 
 /**

@@ -2,6 +2,7 @@
 import { createHmac, createSecretKey, type KeyObject } from 'node:crypto';
 import { formerRequests } from '../../core/former-request.js';
 import { InvalidArgumentError, RequestTooLargeError } from '../../database/errors.js';
+import { setupError } from '../../database/setup-error.js';
 import { partition } from '../text.js';
 import { queryDigest, requote } from './form.js';
 
@@ -15,6 +16,9 @@ export interface Fingerprint {
 
 export const incompleteError = (cause?: unknown): Error =>
   new InvalidArgumentError('the request body is incomplete', { cause });
+
+export const alreadyReadError = (remedy: string): Error =>
+  setupError(`the request body was already read; ${remedy}`, 'the-request-body-was-already-read');
 
 export const tooLargeError = (maxRequestBytes: number): Error =>
   new RequestTooLargeError(`the request body exceeds ${maxRequestBytes} bytes`);
