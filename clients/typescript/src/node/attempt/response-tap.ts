@@ -164,8 +164,7 @@ export class Tap {
   private write(recording: Recording, args: unknown[]): unknown {
     const { response, original } = this;
     const { copy, client, held } = recording;
-    // A write after `end` must also follow the real `end`, which is held. It returns false.
-    if (recording.hasEnded) return !held.push(() => original.write(...args));
+    if (recording.hasEnded) return rejectWrite(args);
     const chunk = toBuffer(args);
     if (!chunk) return original.write(...args); // Throws.
     if (!response.headersSent) response.writeHead(response.statusCode);
@@ -185,7 +184,7 @@ export class Tap {
   private end(recording: Recording, args: unknown[]): unknown {
     const { response, original } = this;
     const { copy, held } = recording;
-    if (recording.hasEnded) return (held.push(() => original.end(...args)), response);
+    if (recording.hasEnded) return (held.push(() => original.end(args.find(isCallback))), response);
     const chunk = !args[0] || isCallback(args[0]) ? Buffer.alloc(0) : toBuffer(args);
     if (!chunk) return original.end(...args); // Throws.
     if (!response.headersSent) {
@@ -228,4 +227,15 @@ function skipWrite(args: unknown[]): true {
   const callback = args.find(isCallback);
   if (callback) inNextTurn(callback);
   return true;
+}
+
+/**
+ * Acts like a `write` to a closed response, which fails only its callback. Between the real `end` and `close`, Node
+ * would also emit an error, which ends the process.
+ */
+function rejectWrite(args: unknown[]): false {
+  const callback = args.find(isCallback) as ((error: Error) => void) | undefined;
+  const code = 'ERR_STREAM_WRITE_AFTER_END';
+  if (callback) inNextTurn(() => callback(Object.assign(new Error('write after end'), { code })));
+  return false;
 }
