@@ -4,6 +4,7 @@ import type { ClientBase } from 'pg';
 import { unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { enclosingOf, setEnclosing } from '../http/nesting.js';
 import type { RouteOptions } from '../http/options.js';
+import { isPromise } from '../node/promise.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { TransactionRoute } from '../transaction/route.js';
 import { isNextError, isRouter, toError } from './next.js';
@@ -71,7 +72,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
         const runToEnd = async () => {
           const result: unknown = handler(request, response, onError);
           await result;
-          run.returned(result instanceof Promise);
+          run.returned(isPromise(result));
         };
         runToEnd().catch((error: unknown) => onError(toError(error)));
       },

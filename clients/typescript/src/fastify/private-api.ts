@@ -1,6 +1,7 @@
 // What Fastify's route options cannot express. This is the only module that uses a private part of Fastify.
 import type { FastifyReply, FastifyRequest, preHandlerHookHandler } from 'fastify';
 import { ConfigurationError } from '../database/errors.js';
+import { isPromise } from '../node/promise.js';
 
 interface RouteContext {
   preHandler: preHandlerHookHandler[];
@@ -42,7 +43,7 @@ function wrapHandler(context: RouteContext): void {
       return (result = handler(request, reply));
     } finally {
       const onSettled = () => onEnd?.(true);
-      if (result instanceof Promise) result.then(onSettled, onSettled);
+      if (isPromise(result)) result.then(onSettled, onSettled);
       else onEnd?.(false);
     }
   };
