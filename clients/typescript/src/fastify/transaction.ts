@@ -1,5 +1,11 @@
 // Runs a Fastify handler in the transaction that stores its key.
-import type { FastifyRequest, onErrorHookHandler, preHandlerHookHandler, RouteShorthandOptions } from 'fastify';
+import type {
+  FastifyReply,
+  FastifyRequest,
+  onErrorHookHandler,
+  preHandlerHookHandler,
+  RouteShorthandOptions,
+} from 'fastify';
 import type { ClientBase } from 'pg';
 import type { RouteOptions } from '../http/options.js';
 import type { HeaderMap } from '../node/response.js';
@@ -28,6 +34,20 @@ const rollBack: onErrorHookHandler = (request: Protected, _reply, error, done) =
   else done();
 };
 
+/** The methods with which a handler could still change or replace the response to its error. */
+const MUTATORS = ['send', 'code', 'status', 'header', 'removeHeader', 'hijack', 'callNotFound'] as const;
+
+/**
+ * Makes the reply ignore the handler, as it does after a response, until the returned function is called. During an
+ * onError hook, `send` throws, and that ends the process if Fastify itself calls it for an async handler's result.
+ */
+function mute(reply: FastifyReply): () => void {
+  const original = Object.fromEntries(MUTATORS.map((name) => [name, reply[name]]));
+  const skip = () => reply;
+  for (const name of MUTATORS) Reflect.set(reply, name, skip);
+  return () => void Object.assign(reply, original);
+}
+
 /** Adds two hooks to a route: a last preHandler that begins the transaction, and a first onError that rolls back. */
 export function inTransaction(
   routeOptions: RouteShorthandOptions,
@@ -55,13 +75,18 @@ export function inTransaction(
       start(raise, run) {
         onHandlerEnd(request, (wasAsync) => run.returned(wasAsync));
         handleError = replaceResponse;
-        const onError: Protected[typeof ON_ERROR] = (error, resume) => {
+        const onError: Protected[typeof ON_ERROR] = (error, next) => {
+          const unmute = mute(reply);
+          const resume = () => {
+            unmute();
+            next();
+          };
           const render = () => {
             handleError = replaceResponse;
             resume();
           };
-          if (raise(error, render)) handleError = () => resume();
-          else route.logOf(exchange)(error);
+          handleError = resume;
+          if (!raise(error, render)) route.logOf(exchange)(error);
         };
         request[ON_ERROR] = onError;
         done();

@@ -87,6 +87,17 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     for (const name of run.watcher ? ['send', 'json'] : []) {
       if (Reflect.get(reply, name)) wrap(reply, name, (args, send) => run.enterHooks(() => send(...args)));
     }
-    run.enter(() => this.handler.start((error, render) => run.raise(error, held.started ? undefined : render), run));
+    run.enter(() => this.handler.start((error, render) => this.raise(run, error, render), run));
+  }
+
+  private raise(run: Run, error: unknown, render: () => void): boolean {
+    const { held } = this;
+    const resume = () => {
+      held.isFailing = false;
+      render();
+    };
+    // A second error must not close the response to the error handler of the first.
+    if (!run.raised) held.isFailing = true;
+    return run.raise(error, held.started ? undefined : resume);
   }
 }

@@ -20,12 +20,17 @@ const flag = (name: string, read: (held: HeldResponse) => boolean): PropertyDesc
     return this[HELD] ? read(this[HELD]) : (Reflect.get(Object.getPrototypeOf(this), name, this) as boolean);
   },
 });
-const HEADERS_SENT = flag('headersSent', (held) => held.started);
-const WRITABLE_ENDED = flag('writableEnded', (held) => held.ended);
+const HEADERS_SENT = flag('headersSent', (held) => held.started || held.isFailing);
+const WRITABLE_ENDED = flag('writableEnded', (held) => held.ended || held.isFailing);
 
 export class HeldResponse {
   started = false;
   ended = false;
+  /**
+   * Set while the handler's error waits for the transaction. Without that wait, the framework would have responded, so
+   * the response appears to be sent: a handler may test that to decide whether to continue.
+   */
+  isFailing = false;
 
   readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
