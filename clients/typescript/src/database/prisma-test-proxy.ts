@@ -1,6 +1,8 @@
 // Recognizes a test's proxy, which looks like a Prisma client but forwards to the test's transaction. This reads private
 // symbols of Prisma. If a release changes them, such a proxy is treated as a client.
 import { AsyncResource } from 'node:async_hooks';
+import { randomUUID } from 'node:crypto';
+import type { Query } from './connection.js';
 
 /** The ID of a transaction, or its scope in the releases that can nest transactions. */
 type Mark = string | { scopeId?: unknown; scopeState?: { stack?: unknown } };
@@ -32,4 +34,18 @@ export function hasNoNestedTransaction(mark: Mark): boolean {
   if (typeof mark === 'string') return true;
   const stack = mark.scopeState?.stack;
   return Array.isArray(stack) && stack.at(-1) === mark.scopeId;
+}
+
+const READ_MARKER = "SELECT coalesce(pg_catalog.current_setting('pg_idempotency.call', true), '') AS marker";
+
+/** Returns a function that reports whether the transaction has since been rolled back to an earlier savepoint. */
+export async function watchForUndo(query: Query): Promise<() => Promise<boolean>> {
+  const read = async () => (await query(READ_MARKER, []))[0].marker;
+  const before = await read();
+  await query("SELECT pg_catalog.set_config('pg_idempotency.call', $1, true)", [randomUUID()]);
+  return () =>
+    read().then(
+      (marker) => marker === before,
+      () => false,
+    );
 }

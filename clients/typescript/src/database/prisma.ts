@@ -4,7 +4,7 @@ import type { Row } from './columns.js';
 import { exclusive } from './concurrent-calls.js';
 import type { Query } from './connection.js';
 import { ConfigurationError } from './errors.js';
-import { hasNoNestedTransaction, testTransactionOf, transactionMark } from './prisma-test-proxy.js';
+import { hasNoNestedTransaction, testTransactionOf, transactionMark, watchForUndo } from './prisma-test-proxy.js';
 import { markServerError, type ServerFields } from './server-errors.js';
 import { setupError } from './setup-error.js';
 
@@ -42,21 +42,31 @@ export async function prismaTransaction<Tx, T>(
   const isClient = Boolean((client as { $connect?: unknown }).$connect); // An interactive transaction lacks this method.
   // Read first, because a proxy may forward to the new transaction once that has begun.
   const ofTest = isClient ? testTransactionOf(client) : undefined;
+  let afterFailure: (() => Promise<void>) | undefined;
   async function workOrAbort(tx: Tx): Promise<T> {
+    const query = prismaQuery(tx as Raw);
+    const abortAllLevels = () => abort(tx as Raw, ABORT_ALL_LEVELS);
+    let isUndone: (() => Promise<boolean>) | undefined;
     try {
-      const result = work(tx, prismaQuery(tx as Raw));
+      if (ofTest !== undefined && ofTest === transactionMark(tx)) isUndone = await watchForUndo(query);
+      const result = work(tx, query);
       return await (isClient ? withTimeLimit(result) : result);
     } catch (error) {
       // ROLLBACK would end the test's own transaction. Its proxy returns to a savepoint instead.
-      const isInTest = ofTest !== undefined && ofTest === transactionMark(tx);
-      await abort(tx as Raw, isClient && !isInTest ? ABORT_ALL_LEVELS : ABORT);
+      await (isClient && !isUndone ? abortAllLevels() : abort(tx as Raw, ABORT));
       // Checked afterwards, because an aborted transaction can begin no savepoint.
-      if (isInTest && !hasNoNestedTransaction(ofTest)) await abort(tx as Raw, ABORT_ALL_LEVELS);
+      if (isUndone && !hasNoNestedTransaction(ofTest!)) await abortAllLevels();
+      // An application's proxy can look the same, but only join the transaction.
+      else if (isUndone) afterFailure = async () => ((await isUndone!()) ? undefined : abortAllLevels());
       throw error;
     }
   }
   const run = () => client.$transaction(workOrAbort, { timeout: MAX_TIMER_MS });
-  return isClient ? run() : exclusive(client, run);
+  try {
+    return await (isClient ? run() : exclusive(client, run));
+  } finally {
+    await afterFailure?.();
+  }
 }
 
 const TIME_LIMIT_MS = 60_000;

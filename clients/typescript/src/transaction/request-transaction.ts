@@ -8,12 +8,15 @@ import { IN_FAILED_TRANSACTION, isConnectionError, sqlstate } from '../database/
 import { SharedTransaction } from '../database/shared-transaction/transaction.js';
 import type { LegacySettings } from '../legacy/route-options.js';
 import { inNextTurn, nextTurn, within } from '../support/timers.js';
-import { ignore, type Log } from '../support/warnings.js';
+import { ignore, type Log, warnOnce } from '../support/warnings.js';
 
 /** How long a failed request lets the handler finish its queries before it closes the connection. */
 export const FAILURE_GRACE_MS = 1000;
 /** How long the server may take for ROLLBACK. */
 const ROLLBACK_MS = 5000;
+const IN_OUTER_TRANSACTION =
+  "the pool's connection has turned BEGIN into SAVEPOINT, so responses are sent without a real COMMIT; this is " +
+  'expected in tests that roll back, but elsewhere, find the code that leaves a transaction open';
 
 // Finds the writes that command tags do not show, such as those of a function. A rollback to a savepoint releases the
 // table locks taken after it. A savepoint has a transaction ID only if a row was changed or locked, on this server.
@@ -64,6 +67,7 @@ export class RequestTransaction extends SharedTransaction<PoolClient> {
       return this.sendAll(all);
     });
     this.isSavepoint = results[0].command === 'SAVEPOINT';
+    if (this.isSavepoint) warnOnce(IN_OUTER_TRANSACTION);
     return results[steps.length - 1].rows[0];
   }
 

@@ -221,16 +221,25 @@ for (const [kind, callOn] of Object.entries({
   });
 }
 
-test("an ambient proxy that joins commits nothing if a failed callback's savepoint is rolled back", async () => {
-  const { customer, writeAndFail, deliver } = fixture();
-  const proxy = ambient(prisma, join);
-  const fail = (tx) => writeAndFail(tx).finally(() => tx.$executeRaw`SAVEPOINT late`);
-  await proxy.$transaction(async (tx) => {
-    await assert.rejects(deliver(fail, proxy), RangeError);
-    await tx.$executeRaw`ROLLBACK TO late`.catch(() => {});
+for (const [kind, inTransaction] of Object.entries({
+  ambient: (work, proxy = ambient(prisma, join)) => proxy.$transaction((tx) => work(tx, proxy)),
+  bound: (work) => prisma.$transaction((tx) => work(tx, bound(prisma, tx, join))),
+  // As if a branch of the callback had reacted to the abort at once.
+  'eagerly recovering': (work) => {
+    const recover = (tx, run) => run(tx).finally(() => tx.$executeRaw`ROLLBACK TO late`.catch(() => {}));
+    return prisma.$transaction((tx) => work(tx, bound(prisma, tx, recover)));
+  },
+})) {
+  test(`${kind} proxy that joins: nothing commits if a failed callback's savepoint is rolled back`, async () => {
+    const { customer, writeAndFail, deliver } = fixture();
+    const fail = (tx) => writeAndFail(tx).finally(() => tx.$executeRaw`SAVEPOINT late`);
+    await inTransaction(async (tx, proxy) => {
+      await assert.rejects(deliver(fail, proxy), RangeError);
+      await tx.$executeRaw`ROLLBACK TO late`.catch(() => {});
+    });
+    assert.equal(await count(customer), 0);
   });
-  assert.equal(await count(customer), 0);
-});
+}
 
 /** Runs `work` as a test library's `$transaction` does. */
 async function inSavepoint(tx, work) {

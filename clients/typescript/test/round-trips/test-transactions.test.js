@@ -5,6 +5,7 @@ import pg from 'pg';
 import { afterCommit, attempt, consume, once } from 'pg-idempotency';
 import { ignore, route } from '../rules/support.js';
 import { count, insert, newPool } from '../support/database.js';
+import { assertWarning, collectWarnings } from '../support/warnings.js';
 
 const SAVEPOINTS = { BEGIN: 'SAVEPOINT test', COMMIT: 'RELEASE test', ROLLBACK: 'ROLLBACK TO test; RELEASE test' };
 
@@ -28,6 +29,7 @@ const visible = async (pool, customer) =>
 for (const framework of ['express', 'fastify', 'hono']) {
   test(`${framework}: a route succeeds and runs afterCommit at the release, and commits nothing`, async (t) => {
     const pool = await wrappedPool(t);
+    const warnings = collectWarnings(t);
     let calls = 0;
     async function handler({ request, write, respond }) {
       await write('a');
@@ -41,6 +43,7 @@ for (const framework of ['express', 'fastify', 'hono']) {
       ['201 false', '201 true', '201 false'],
     );
     assert.deepEqual([calls, await visible(pool, customer), await count(customer), logged], [2, 2, 0, []]);
+    assertWarning(warnings, /has turned BEGIN into SAVEPOINT/);
   });
 }
 
