@@ -157,9 +157,10 @@ export const ENDINGS = {
     },
   }),
   fetch: combine({ results: RESPONSES }),
-  // An interceptor cannot pass on the errors of Express's `next`.
+  // NestJS has no `next`. With `passthrough`, its own response races with a pipe.
   'nestjs on express': combine({
-    actions: Object.fromEntries(Object.entries(ON_EXPRESS.actions).filter(([name]) => !name.startsWith('passes'))),
+    actions: Object.fromEntries(Object.entries(ON_EXPRESS.actions).filter(([name]) => !/^(passes|pipes)/.test(name))),
+    ambiguousActions: { pipes: ON_EXPRESS.actions.pipes },
     results: RETURNED,
   }),
   'nestjs on fastify': combine({ ...ON_FASTIFY, results: RETURNED }),
