@@ -107,13 +107,20 @@ def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):
     assert flask_sender(case, mode, pytest.fail)(b"x" * 2 * LARGE, **GZIP).problem == (400, "invalid_argument")
 
 
-def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode):
-    class Decompressing(flask.Request):
-        @cached_property
-        def stream(self):
-            return gzip.GzipFile(fileobj=self.environ["wsgi.input"])
+class DecompressingStream(flask.Request):
+    @cached_property
+    def stream(self):
+        return gzip.GzipFile(fileobj=self.environ["wsgi.input"])
 
-    send = flask_sender(case, mode, read_file, prepare=lambda app: setattr(app, "request_class", Decompressing))
+
+class DecompressingParser(flask.Request):
+    def _get_stream_for_parsing(self):
+        return gzip.GzipFile(fileobj=super()._get_stream_for_parsing())
+
+
+@pytest.mark.parametrize("kind", [DecompressingStream, DecompressingParser])
+def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode, kind):
+    send = flask_sender(case, mode, read_file, prepare=lambda app: setattr(app, "request_class", kind))
     assert_protected(send, gzip.compress(upload(b"1" * 2000)), gzip.compress(upload(b"2" * 2000)), **GZIP)
     assert send(gzip.compress(upload(b"1" * 2000, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
 

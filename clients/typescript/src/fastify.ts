@@ -1,18 +1,12 @@
 // Idempotency-Key support for Fastify.
-import type {
-  FastifyReply,
-  FastifyRequest,
-  onRequestHookHandler,
-  preParsingHookHandler,
-  RouteShorthandOptions,
-} from 'fastify';
+import type { FastifyReply, FastifyRequest, preParsingHookHandler, RouteShorthandOptions } from 'fastify';
 import { inAttempt } from './fastify/attempt.js';
 import { send } from './fastify/nesting.js';
 import { inTransaction } from './fastify/transaction.js';
 import { checkDefaults } from './http/nesting.js';
 import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
-import { observeBody, observeBodyEarly } from './node/request.js';
+import { observeBody, observeCopy } from './node/request.js';
 
 export * from './shared-exports.js';
 export { wrapHandler } from './fastify/attempt.js';
@@ -24,13 +18,8 @@ export type Options = RouteOptions<FastifyRequest>;
 /** A preParsing hook that hashes the body for `fingerprint()`. `idempotent()` includes it. */
 export const captureBody: preParsingHookHandler = (request, _reply, payload, done) => {
   observeBody(request.raw);
+  observeCopy(request.raw, payload); // The application's preParsing hooks run first, and may have read the request.
   done(null, payload);
-};
-
-/** An application's preParsing hooks run before those of its routes, and may read the body. */
-const captureEarly: onRequestHookHandler = (request, _reply, done) => {
-  observeBodyEarly(request.raw);
-  done();
 };
 
 /** An error handler that turns this package's errors and temporary database failures into problem+json responses. */
@@ -55,11 +44,7 @@ export function idempotency(defaults: Options) {
     routeOptions?: T & RouteShorthandOptions,
     options: Partial<Options> = {},
   ): T {
-    const hashed = {
-      ...routeOptions,
-      onRequest: [routeOptions?.onRequest ?? [], captureEarly].flat(),
-      preParsing: [captureBody, routeOptions?.preParsing ?? []].flat(),
-    };
+    const hashed = { ...routeOptions, preParsing: [captureBody, routeOptions?.preParsing ?? []].flat() };
     const merged = { ...defaults, ...options };
     return (merged.mode === 'attempt' ? inAttempt(hashed, merged) : inTransaction(hashed, merged)) as T;
   };

@@ -194,6 +194,13 @@ for (const mode of ['transaction', 'attempt']) {
       assert.deepEqual([await post(FIVE), await post(` ${FIVE}`), await post(NINE)], [FIVE, `replayed ${FIVE}`, 422]);
     });
 
+    test("fastify: spreading the adapter's options keeps a route's onRequest hook", async () => {
+      const idempotent = fastify.idempotency({ pool, scope: () => 'ada', mode });
+      const onRequest = async (_request, reply) => reply.code(401).send();
+      const app = Fastify().post('/', { onRequest, ...idempotent() }, async () => 'secret');
+      assert.equal((await app.inject({ method: 'POST', url: '/' })).statusCode, 401);
+    });
+
     test("fastify: the body is compared by the type that the application's preParsing hook has corrected", async () => {
       const correct = async ({ headers }) => void (headers['content-type'] = 'application/json');
       const { post } = await deploy(mode, withHook, correct);

@@ -1,4 +1,5 @@
 // Runs a Fastify handler in the transaction that stores its key.
+import { finished } from 'node:stream';
 import type {
   FastifyReply,
   FastifyRequest,
@@ -42,9 +43,11 @@ const MUTATORS = ['send', 'code', 'status', 'header', 'removeHeader', 'hijack', 
  * onError hook, `send` throws, and that ends the process if Fastify itself calls it for an async handler's result.
  */
 function mute(reply: FastifyReply): () => void {
-  const original = Object.fromEntries(MUTATORS.map((name) => [name, reply[name]]));
+  const original = Object.fromEntries([...MUTATORS, 'then' as const].map((name) => [name, reply[name]]));
   const skip = () => reply;
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
+  // The reply appears sent, but a handler that awaits it must not continue before the error's real response.
+  reply.then = (fulfilled) => void finished(reply.raw, () => fulfilled());
   return () => void Object.assign(reply, original);
 }
 

@@ -1,6 +1,6 @@
 // The headers and the fingerprint of a Node request.
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { finished } from 'node:stream';
+import { finished, type Readable } from 'node:stream';
 import { formerRequests } from '../core/former-request.js';
 import { Bytes } from '../http/bytes.js';
 import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
@@ -20,8 +20,7 @@ import { ignore, type Log } from '../support/warnings.js';
 import { rawResponse, type Reply, wrap } from './response.js';
 
 interface Observation {
-  /** Depends on the headers, so `observeBodyEarly` leaves it unset. */
-  digest?: BodyDigest;
+  digest: BodyDigest;
   size: number;
   result?: Promise<string>;
   /** Set if releases up to 0.9.0 took the body for empty. */
@@ -32,8 +31,9 @@ const NOT_IN_STREAM =
   'the request has a Content-Length, but its stream is empty; make the platform or the test pass the body as a stream';
 
 const OBSERVATION = Symbol('observation');
+const COPY = Symbol('observation of a copy');
 
-type Observed = IncomingMessage & { [OBSERVATION]?: Observation };
+type Observed = IncomingMessage & { [OBSERVATION]?: Observation; [COPY]?: Observation };
 
 /** The requests of Express and Fastify name their route in different places. */
 type Routed = object & { route?: { path?: unknown }; routeOptions?: { url?: string } };
@@ -72,13 +72,14 @@ export class NodeIncoming<Request extends object> implements Incoming<Request> {
 
 /** Hashes the body of a request that may have a key while any body parser reads it. Call it before the parser. */
 export function observeBody(request: IncomingMessage): void {
-  const observation = mayHaveKey(request) && observe(request);
-  if (observation) observation.digest ??= digestFor(request);
+  if (mayHaveKey(request)) observe(request);
 }
 
-/** Like `observeBody`, but the application can still correct the headers until that is called or reading begins. */
-export function observeBodyEarly(request: IncomingMessage): void {
-  if (mayHaveKey(request)) observe(request);
+/** If the request was read unobserved, hashes the stream that replaces it. That counts once a parser has read it all. */
+export function observeCopy(request: Observed, copy: Readable): void {
+  if (request[OBSERVATION] || !request.readableDidRead || copy.readableDidRead || !mayHaveKey(request)) return;
+  const observation = hashWhileRead(copy, request);
+  copy.once('end', () => (request[COPY] = observation));
 }
 
 const digestFor = ({ headers }: IncomingMessage) => bodyDigest(headers['content-type'], headers['content-encoding']);
@@ -86,14 +87,17 @@ const digestFor = ({ headers }: IncomingMessage) => bodyDigest(headers['content-
 /** Starts hashing the body as it is read, once per request. Returns undefined if reading has already begun. */
 function observe(request: Observed): Observation | undefined {
   if (request[OBSERVATION] || request.readableDidRead) return request[OBSERVATION];
-  const observation: Observation = { digest: undefined, size: 0 };
-  request[OBSERVATION] = observation;
+  return (request[OBSERVATION] = hashWhileRead(request, request));
+}
+
+function hashWhileRead(stream: Readable, request: IncomingMessage): Observation {
+  const observation: Observation = { digest: digestFor(request), size: 0 };
   // A 'data' listener would start the stream before the parser is ready.
-  wrap(request, 'emit', (args, emit) => {
+  wrap(stream, 'emit', (args, emit) => {
     if (args[0] === 'data' && !observation.result) {
-      const chunk = toBuffer(request, args[1] as Buffer | string);
+      const chunk = toBuffer(stream, args[1] as Buffer | string);
       observation.size += chunk.length;
-      (observation.digest ??= digestFor(request)).update(chunk);
+      observation.digest.update(chunk);
     }
     return emit(...args);
   });
@@ -117,9 +121,8 @@ export async function fingerprint(
   maxRequestBytes = MAX_REQUEST_BYTES,
 ): Promise<Fingerprint> {
   const streamed = observe(request);
-  const observation = streamed ?? observeRawBody(request);
+  const observation = streamed ?? observeRawBody(request) ?? (request as Observed)[COPY];
   if (!observation) throw alreadyReadError('add captureBody before the parser');
-  observation.digest ??= digestFor(request);
   const declared = Number(request.headers['content-length']);
   const tooLarge = () => declared > maxRequestBytes || observation.size > maxRequestBytes;
   const isDrained = () => hasArrived(request) && !request.readableLength;
@@ -151,8 +154,8 @@ export async function fingerprint(
 export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
   request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 
-const toBuffer = (request: IncomingMessage, data: Buffer | string): Buffer =>
-  typeof data === 'string' ? Buffer.from(data, request.readableEncoding ?? undefined) : data;
+const toBuffer = (stream: Readable, data: Buffer | string): Buffer =>
+  typeof data === 'string' ? Buffer.from(data, stream.readableEncoding ?? undefined) : data;
 
 /** Reads the rest of the body. Unless a parser is consuming it, puts it back before the stream can end. */
 function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<void> {

@@ -45,6 +45,19 @@ for (const [name, options, rows] of [
       });
     }
 
+    test("fastify: awaiting the reply waits for the error's response", async () => {
+      let isRendered;
+      async function handler({ reply, write }) {
+        await write();
+        await reply.code(403).send(new Error('not yours'));
+        isRendered = reply.hasHeader('content-type');
+      }
+      const { post } = await deploy('fastify', handler, options);
+      assert.equal((await post()).status, 403);
+      await until(() => isRendered !== undefined);
+      assert.equal(isRendered, true);
+    });
+
     test('fastify: an async handler can return a value that fails its schema', async () => {
       const { post } = await deploy('fastify', async ({ reply }) => void reply.code(202).send({}), options);
       assert.equal((await post()).status, 500);

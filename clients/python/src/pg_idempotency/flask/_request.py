@@ -65,11 +65,13 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     if data:
         request.stream = BytesIO(data)
     if request.mimetype == MULTIPART:
-        if not request.mimetype_params.get("boundary"):  # Flask would treat any such body as an empty form.
+        boundary = request.mimetype_params.get("boundary")
+        if not boundary:  # Flask would treat any such body as an empty form.
             raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
         if is_large_upload and not is_parsed:  # The parser has consumed its bytes.
             raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
-        is_compressed = is_compressed_form(data, request.content_encoding)
+        # If the boundary is not legible, only a parser that decompresses can find a part, and its form is right.
+        is_compressed = is_compressed_form(data, request.content_encoding) and f"--{boundary}".encode() in data
         is_form = not is_compressed and (request.form or request.files or is_empty_form(data))
         body = http.multipart_digest(_parts()) if is_form else bytes_digest([data])
     elif is_parsed:  # Flask has parsed it without keeping its bytes.
