@@ -194,6 +194,20 @@ for (const mode of ['transaction', 'attempt']) {
       assert.deepEqual([await post(FIVE), await post(` ${FIVE}`), await post(NINE)], [FIVE, `replayed ${FIVE}`, 422]);
     });
 
+    test('fastify: the hook can pass on plain byte arrays', async () => {
+      const { post } = await deploy(mode, withHook, async (_request, _reply, body) =>
+        Readable.from([...(await buffer(body))].map((byte) => Uint8Array.of(byte))),
+      );
+      assert.deepEqual([await post(FIVE), await post(NINE)], [FIVE, 422]);
+    });
+
+    test('fastify: a body that the hook has replaced by a shorter one is rejected', async () => {
+      const { post } = await deploy(mode, withHook, async (_request, _reply, body) =>
+        Object.assign(Readable.from(['{}']), { receivedEncodedLength: (await buffer(body)).length }),
+      );
+      assert.equal(await post(FIVE), 500);
+    });
+
     test("fastify: spreading the adapter's options keeps a route's onRequest hook", async () => {
       const idempotent = fastify.idempotency({ pool, scope: () => 'ada', mode });
       const onRequest = async (_request, reply) => reply.code(401).send();

@@ -44,6 +44,8 @@ export async function prismaTransaction<Tx, T>(
   const ofTest = isClient ? testTransactionOf(client) : undefined;
   let afterFailure: (() => Promise<void>) | undefined;
   async function workOrAbort(tx: Tx): Promise<T> {
+    if (afterFailure) await afterFailure(); // A proxy may retry the work.
+    afterFailure = undefined;
     const query = prismaQuery(tx as Raw);
     const abortAllLevels = () => abort(tx as Raw, ABORT_ALL_LEVELS);
     let isUndone: (() => Promise<boolean>) | undefined;

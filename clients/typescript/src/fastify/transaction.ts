@@ -46,8 +46,9 @@ function mute(reply: FastifyReply): () => void {
   const original = Object.fromEntries([...MUTATORS, 'then' as const].map((name) => [name, reply[name]]));
   const skip = () => reply;
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
-  // The reply appears sent, but a handler that awaits it must not continue before the error's real response.
-  reply.then = (fulfilled) => void finished(reply.raw, () => fulfilled());
+  // The reply appears sent, but a handler that awaits it must not continue before the error's real response,
+  // even if the client leaves.
+  reply.then = (fulfilled) => void finished(reply.raw, (error) => error || fulfilled());
   return () => void Object.assign(reply, original);
 }
 

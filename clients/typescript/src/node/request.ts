@@ -1,6 +1,7 @@
 // The headers and the fingerprint of a Node request.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { finished, type Readable } from 'node:stream';
+import { types } from 'node:util';
 import { formerRequests } from '../core/former-request.js';
 import { Bytes } from '../http/bytes.js';
 import { type BodyDigest, bodyDigest } from '../http/fingerprint/body.js';
@@ -78,8 +79,13 @@ export function observeBody(request: IncomingMessage): void {
 /** If the request was read unobserved, hashes the stream that replaces it. That counts once a parser has read it all. */
 export function observeCopy(request: Observed, copy: Readable): void {
   if (request[OBSERVATION] || !request.readableDidRead || copy.readableDidRead || !mayHaveKey(request)) return;
+  if (typeof copy.once !== 'function') return; // Fastify also accepts a value that only a custom parser understands.
   const observation = hashWhileRead(copy, request);
-  copy.once('end', () => (request[COPY] = observation));
+  const { 'content-length': length, 'content-encoding': encoding } = request.headers;
+  copy.once('end', () => {
+    // A stream that is emptied or decompressed does not identify the request.
+    if (length ? observation.size === Number(length) : observation.size && !encoding) request[COPY] = observation;
+  });
 }
 
 const digestFor = ({ headers }: IncomingMessage) => bodyDigest(headers['content-type'], headers['content-encoding']);
@@ -95,9 +101,12 @@ function hashWhileRead(stream: Readable, request: IncomingMessage): Observation 
   // A 'data' listener would start the stream before the parser is ready.
   wrap(stream, 'emit', (args, emit) => {
     if (args[0] === 'data' && !observation.result) {
-      const chunk = toBuffer(stream, args[1] as Buffer | string);
-      observation.size += chunk.length;
-      observation.digest.update(chunk);
+      const data = args[1];
+      if (typeof data === 'string' || types.isUint8Array(data)) {
+        const chunk = toBuffer(stream, data);
+        observation.size += chunk.length;
+        observation.digest.update(chunk);
+      } else observation.size = NaN; // A stream of objects matches no length.
     }
     return emit(...args);
   });
@@ -154,8 +163,10 @@ export async function fingerprint(
 export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
   request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
 
-const toBuffer = (stream: Readable, data: Buffer | string): Buffer =>
-  typeof data === 'string' ? Buffer.from(data, stream.readableEncoding ?? undefined) : data;
+function toBuffer(stream: Readable, data: Uint8Array | string): Buffer {
+  if (typeof data === 'string') return Buffer.from(data, stream.readableEncoding ?? undefined);
+  return Buffer.isBuffer(data) ? data : Buffer.from(data); // A stream in object mode does not convert its chunks.
+}
 
 /** Reads the rest of the body. Unless a parser is consuming it, puts it back before the stream can end. */
 function readAhead(request: IncomingMessage, isRead: () => boolean): Promise<void> {

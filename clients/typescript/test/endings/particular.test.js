@@ -1,10 +1,13 @@
 // Endings that need checks of their own: a handler that continues after its response or error, or uses another realm.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
 import { describe, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { runInNewContext } from 'node:vm';
+import Fastify from 'fastify';
 import { transactionalPool } from 'pg-idempotency';
+import { idempotency as fastifyIdempotency } from 'pg-idempotency/fastify';
 import { idempotency } from 'pg-idempotency/fetch';
 import { count, insert, newPool, until } from '../support/database.js';
 import { listen } from '../support/protocols.js';
@@ -132,4 +135,23 @@ describe('objects of another realm, as under Jest', () => {
     );
     assert.deepEqual([response.status, await count(customer)], [500, 0]);
   });
+});
+
+test('fastify: a handler that awaits its reply does not continue inside an onError hook if the client leaves', async () => {
+  const events = [];
+  const idempotent = fastifyIdempotency({ pool, scope: randomUUID, mode: 'transaction', log() {} });
+  async function onError(_request, reply) {
+    await once(reply.raw.destroy(), 'close');
+    await nextTurn();
+    events.push('hook has ended');
+  }
+  const app = Fastify().post('/', idempotent({ onError }), async (_request, reply) => {
+    await reply.send(forbidden());
+    events.push('handler continues');
+  });
+  const url = await app.listen({ port: 0, host: '127.0.0.1' });
+  await assert.rejects(fetch(url, { method: 'POST', headers: { 'idempotency-key': 'k' } }));
+  await until(() => events.length);
+  await app.close();
+  assert.equal(events[0], 'hook has ended');
 });

@@ -265,6 +265,14 @@ test("a failed callback keeps the transaction to which a test's proxy forwards",
   assert.equal(await count(customer), 0);
 });
 
+test('a proxy that retries the failed callback commits the second run', async () => {
+  const { customer, write, writeAndFail, deliver } = fixture();
+  const runs = [writeAndFail, write];
+  const retrying = (tx, work) => inSavepoint(tx, work).catch(() => inSavepoint(tx, work));
+  await prisma.$transaction((tx) => deliver((db) => runs.shift()(db), bound(prisma, tx, retrying)));
+  assert.equal(await count(customer), 1);
+});
+
 test("without Prisma's private symbols, a failed callback ends the transaction of a test's proxy", async () => {
   const { customer, writeAndFail, deliver } = fixture();
   const get = (target, name) => (typeof name === 'symbol' ? assert.fail('only strings') : target[name]);
