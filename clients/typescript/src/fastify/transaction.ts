@@ -48,7 +48,8 @@ function mute(reply: FastifyReply): () => void {
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
   // The reply appears sent, but a handler that awaits it must not continue before the error's real response,
   // even if the client leaves.
-  reply.then = (fulfilled) => void finished(reply.raw, (error) => error || fulfilled());
+  const then = (fulfilled: () => void) => void finished(reply.raw, (error) => error || fulfilled());
+  reply.then = then;
   return () => void Object.assign(reply, original);
 }
 
