@@ -98,7 +98,8 @@ class Shop:
 def shop(database: Connection) -> Shop:
     with suppress(errors.DuplicateObject):
         database.execute("CREATE ROLE recovery_job")
-    database.execute("""CREATE TABLE ticket (provider_key text PRIMARY KEY); GRANT INSERT, SELECT ON ticket TO recovery_job;
+    database.execute("""CREATE TABLE ticket (provider_key text PRIMARY KEY);
+        GRANT INSERT, SELECT ON ticket TO recovery_job;
         SELECT idempotency.grant_idempotency('recovery_job', 'operate', '{*}');
         SELECT idempotency.configure_operation('book:v1', '{"retention": "7 days"}')""")
     return Shop(database)
