@@ -7,9 +7,10 @@
 use crate::error::{Error, Result};
 use crate::pg::errors::ErrorReport;
 use crate::store::heap::lookup::Scan;
+use crate::store::heap::records::{insert_record, OnConflict};
 use crate::store::heap::relation::OpenTable;
-use crate::store::heap::{row_version, write, Direct, HeapAccess, IndexLookup};
-use crate::store::{late_commit, NewRecord};
+use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
+use crate::store::NewRecord;
 use crate::value::Value;
 use pgrx::pg_sys;
 
@@ -32,10 +33,8 @@ impl<'a> HeapAccess<'a> {
         let Some(open) = self.open_record(new.identity.table(), pg_sys::RowExclusiveLock) else {
             return Direct::NeedsSql;
         };
-        let created_at = late_commit::now();
-        let row = open.columns.record_values(new, created_at);
-        // SAFETY: the table is locked for writing, and `record_values` built the row for it.
-        let is_inserted = unsafe { write::insert_nowait(&open, &row) }.is_inserted;
+        // SAFETY: the record's table was just opened for writing.
+        let reservation = unsafe { insert_record(&open, new, OnConflict::Return) };
         // In an unaltered table, the only trigger on INSERT is that of the foreign key.
         let needs_key_check = open.has_enabled_insert_trigger();
         // As an INSERT does, unlock the index, so that ALTER INDEX does not wait for the transaction. There are two
@@ -45,9 +44,9 @@ impl<'a> HeapAccess<'a> {
             pg_sys::UnlockRelationOid((*open.index()).rd_id, pg_sys::RowExclusiveLock as i32)
         };
         open.handle.close_and_unlock_index();
-        if !is_inserted {
+        let Some(created_at) = reservation.created_at else {
             return Direct::NeedsSql;
-        }
+        };
         Direct::Done(InsertedRecord {
             created_at,
             needs_key_check,
