@@ -2,9 +2,10 @@
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
+use crate::grant::Access;
 use crate::identity::{self, Operation, RecordTable};
 use crate::limits::{MAX_BATCH, MAX_NAME_BYTES};
-use crate::once::permission::{contract_of, open_for_table};
+use crate::once::permission::{self, contract_of};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
 use crate::record::IncomingRequest;
@@ -46,15 +47,9 @@ pub struct MessageBatch<'a> {
     pub deliveries: Vec<Delivery<'a>>,
 }
 
-/// Checks the caller's grants, with the subscriber as the scope, and opens the store for `accepted_message`.
-fn open_inbox<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Inbox<'a>> {
-    let store = open_for_table(call, RecordTable::Messages, || subscriber.bytes().to_vec())?;
-    let contract = contract_of(call, &store, Operation::Message)?;
-    Ok(Inbox {
-        store,
-        contract,
-        subscriber,
-    })
+/// Opens the store. Fails with 42501 unless the caller has `use` access to the subscriber, which is the scope.
+fn open_store<'a>(call: &FunctionCall<'a>, subscriber: Text<'a>) -> Result<Store<'a>> {
+    permission::open(call, Access::Use, || subscriber.bytes().to_vec())
 }
 
 /// Validates the subscriber and message ID, and opens the subscriber's inbox.
@@ -70,13 +65,16 @@ pub fn open_message<'a>(
     );
     let subscriber = identity::check_scope("subscriber", subscriber)?;
     let message_id = identity::check_name("message_id", message_id)?;
-    Ok(CheckedMessage {
-        inbox: open_inbox(call, subscriber)?,
-        message_id,
-    })
+    let store = open_store(call, subscriber)?.for_table(RecordTable::Messages)?;
+    let inbox = Inbox {
+        contract: contract_of(call, &store, Operation::Message)?,
+        store,
+        subscriber,
+    };
+    Ok(CheckedMessage { inbox, message_id })
 }
 
-/// Validates the arguments of a batch function, and opens the subscriber's inbox.
+/// Validates the arguments of a batch function, and opens the store for the subscriber's messages.
 pub fn open_batch<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -85,11 +83,9 @@ pub fn open_batch<'a>(
 ) -> Result<(Store<'a>, MessageBatch<'a>)> {
     let subscriber = identity::check_scope("subscriber", subscriber)?;
     let deliveries = check_deliveries(message_ids, messages)?;
-    let Inbox {
-        store, contract, ..
-    } = open_inbox(call, subscriber)?;
+    let store = open_store(call, subscriber)?.for_batch()?;
     let batch = MessageBatch {
-        contract,
+        contract: contract_of(call, &store, Operation::Message)?,
         subscriber,
         deliveries,
     };

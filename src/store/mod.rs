@@ -97,6 +97,17 @@ impl<'a> Store<'a> {
         Ok(self)
     }
 
+    /// Like [`Store::for_table`], for a batch of messages. Above READ COMMITTED, a batch uses SQL: direct access
+    /// inserts it without a lookup, and would miss a deleted record that the transaction's snapshot still sees.
+    pub fn for_batch(mut self) -> Result<Self> {
+        if !transaction::uses_xact_snapshot() {
+            return self.for_table(RecordTable::Messages);
+        }
+        self.table = Some(RecordTable::Messages);
+        access_path::set_last("spi");
+        Ok(self)
+    }
+
     /// Declares that the call writes no records, so that on Citus it does not lock shards or wait for a shard move.
     pub fn for_inspection(mut self) -> Self {
         self.may_write = false;
