@@ -4,8 +4,8 @@ import type { ClientBase } from 'pg';
 import { unsupported } from '../database/shared-transaction/rejection-errors.js';
 import { enclosingOf, setEnclosing } from '../http/nesting.js';
 import type { RouteOptions } from '../http/options.js';
-import { isPromise } from '../node/promise.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
+import { isPromise } from '../support/realms.js';
 import { TransactionRoute } from '../transaction/route.js';
 import { isNextError, isRouter, toError } from './next.js';
 

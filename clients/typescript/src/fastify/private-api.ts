@@ -1,7 +1,7 @@
 // What Fastify's route options cannot express. This is the only module that uses a private part of Fastify.
 import type { FastifyReply, FastifyRequest, preHandlerHookHandler } from 'fastify';
 import { ConfigurationError } from '../database/errors.js';
-import { isPromise } from '../node/promise.js';
+import { isPromise } from '../support/realms.js';
 
 interface RouteContext {
   preHandler: preHandlerHookHandler[];

@@ -1,6 +1,6 @@
 // Recognizes the responses that a handler throws.
-import { types } from 'node:util';
 import { classify } from '../database/server-errors.js';
+import { isErrorObject } from '../support/realms.js';
 import { isSuccess } from './status.js';
 
 interface Thrown {
@@ -40,7 +40,6 @@ export function thrownResponse(error: unknown): Response | undefined {
   const { status, location, digest } = (error ?? {}) as Thrown;
   const next = typeof digest === 'string' && NEXT_REDIRECT.exec(digest);
   if (next) return new Response(null, { status: Number(next[2]), headers: { location: next[1] } });
-  const isError = error instanceof Error || types.isNativeError(error); // It may belong to another realm.
-  const isRedirect = !isError && isSuccess(status) && typeof location === 'string';
+  const isRedirect = !isErrorObject(error) && isSuccess(status) && typeof location === 'string';
   return isRedirect ? new Response(null, { status, headers: { location } }) : undefined;
 }

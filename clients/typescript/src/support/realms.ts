@@ -11,3 +11,6 @@ const isDomException = (value: unknown): boolean => typeof DOMException === 'fun
 export const isMapOrSet = (value: unknown): boolean =>
   typeof value === 'object' &&
   (value instanceof Map || value instanceof Set || types.isMap(value) || types.isSet(value));
+
+export const isPromise = (value: unknown): value is Promise<unknown> =>
+  value instanceof Promise || (typeof value === 'object' && types.isPromise(value));
