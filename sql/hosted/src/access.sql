@@ -12,30 +12,44 @@
 -- function, such a role must also hold the level's witness, idempotency_attempt_for_LEVEL(), which no other level
 -- includes. Privileges that give no access for either reason are called "stray".
 --
+-- A function with @as_owner@ in its definition "runs as the owner". The generator makes it SECURITY DEFINER with a
+-- fixed search_path, and adds idempotency_check_caller() or idempotency_check_trigger() to its start.
+--
 -- An access control list with many roles is stored compressed, and aclexplode() decompresses it again for each entry.
 -- NULLIF(acl[:], '{}') passes it a decompressed copy instead, or NULL for an empty slice, which it would reject.
 
+-- The marker functions, one for each access level. Only the privilege to execute them matters, and not their result.
 CREATE FUNCTION @extschema@.idempotency_access_use() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_read() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_support() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_operate() RETURNS bool LANGUAGE sql RETURN true;
 
+-- Returns the OID of the sentinel function, grant_idempotency(). No access level includes that function, so a role that
+-- may execute it, other than the owner, got its privileges by other means, such as GRANT ON ALL FUNCTIONS.
 CREATE FUNCTION @extschema@.idempotency_sentinel() RETURNS oid
 LANGUAGE sql STABLE
 RETURN '@extschema@.grant_idempotency'::regproc::oid;
 
--- Whether a grantee is PUBLIC (OID 0) or may execute the sentinel function. Such a grantee's privileges give no access.
+-- Whether a grantee got its privileges wholesale, as from GRANT ON ALL FUNCTIONS, so that they give no access. That is
+-- true of PUBLIC (OID 0), and of a role other than the owner that was granted grant_idempotency(), the sentinel.
 CREATE FUNCTION @extschema@.idempotency_is_wholesale(grantee oid) RETURNS bool
 LANGUAGE sql STABLE
 RETURN grantee = 0 OR EXISTS (
     SELECT FROM pg_proc AS p, aclexplode(p.proacl) AS a
      WHERE p.oid = @extschema@.idempotency_sentinel() AND a.grantee = $1 AND a.grantee <> p.proowner);
 
--- Whether a grantee's privilege gives no access to an object that belongs to these access levels. kind is 'f' for a
--- routine and 'r' for a view, as in pg_default_acl.
+-- Whether a grantee's privilege on an object is stray: it may not come from grant_idempotency(), and so gives no
+-- access. levels are the access levels that include the object. kind is 'f' for a routine and 'r' for a view.
+--
+-- The privilege is stray in two cases:
+-- - The grantee got its privileges wholesale.
+-- - ALTER DEFAULT PRIVILEGES names the grantee, and it holds none of the levels. To hold a level, it needs a privilege
+--   on two functions: the marker idempotency_access_LEVEL(), and the witness idempotency_attempt_for_LEVEL().
 CREATE FUNCTION @extschema@.idempotency_is_stray(grantee oid, levels text[], kind "char") RETURNS bool
 LANGUAGE sql STABLE SET search_path FROM CURRENT
 RETURN @extschema@.idempotency_is_wholesale(grantee)
+    -- Default privileges name the grantee, for objects that the owner or one of its members creates in this schema or
+    -- in any schema (0). The sentinel s supplies the owner and the schema.
     OR EXISTS (SELECT FROM pg_proc AS s, pg_default_acl AS d, aclexplode(d.defaclacl) AS a
                 WHERE s.oid = @extschema@.idempotency_sentinel() AND d.defaclobjtype = kind
                   AND d.defaclnamespace IN (0, s.pronamespace) AND pg_has_role(d.defaclrole, s.proowner, 'MEMBER')
@@ -47,8 +61,11 @@ RETURN @extschema@.idempotency_is_wholesale(grantee)
                         -- The grantee holds both the marker and the witness of one level.
                         GROUP BY level HAVING count(DISTINCT p.oid) = 2);
 
--- Above READ COMMITTED, pg_proc can still show a revoked grant. has_function_privilege() reads the current catalog,
--- and hides that grant unless the role inherits the privilege.
+-- Lists the roles that hold each access level, with the columns of the extension's table of this name. A role holds a
+-- level if it has a privilege on the level's marker function that is not stray. Every grant covers all scopes.
+--
+-- Above READ COMMITTED, pg_proc can still show a revoked grant. has_function_privilege() reads the current catalog, and
+-- hides that grant unless the role inherits the privilege.
 CREATE VIEW @extschema@.idempotency_grant AS
     SELECT DISTINCT a.grantee::regrole AS role, m.access, '{*}'::text[] AS scopes, NULL::text AS scope_setting
       FROM (VALUES ('use', '@extschema@.idempotency_access_use'::regproc),
@@ -60,17 +77,21 @@ CREATE VIEW @extschema@.idempotency_grant AS
      WHERE a.grantee <> p.proowner AND NOT @extschema@.idempotency_is_stray(a.grantee, ARRAY[m.access], 'f')
        AND has_function_privilege(a.grantee, m.marker, 'EXECUTE');
 
--- Whether a role is a member of a function's owner, or inherits a privilege on the function that is not stray.
+-- Whether a role may call a routine that belongs to these access levels. It may if it is a member of the routine's
+-- owner, or if it has or inherits a privilege on the routine that is not stray; see idempotency_is_stray().
 CREATE FUNCTION @extschema@.idempotency_is_granted(role name, routine oid, levels text[]) RETURNS bool
 LANGUAGE sql STABLE
 RETURN EXISTS (
     SELECT FROM pg_proc AS p
      WHERE p.oid = routine
        AND (pg_has_role(role, p.proowner, 'MEMBER')
+            -- The slice decompresses the list once, instead of once for each entry.
             OR EXISTS (SELECT FROM aclexplode(NULLIF(p.proacl[:], '{}')) AS a
                         WHERE pg_has_role(role, a.grantee, 'USAGE')
                           AND NOT @extschema@.idempotency_is_stray(a.grantee, levels, 'f'))));
 
+-- Raises 42501 for a role that has no access. It never returns, and has a result type so that an expression can call
+-- it.
 CREATE FUNCTION @extschema@.idempotency_deny(role name) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN
@@ -93,8 +114,13 @@ LANGUAGE sql STABLE
 RETURN CASE current_setting('role') WHEN 'none' THEN session_user::text
             ELSE current_setting('session_authorization') END;
 
--- False if the role certainly has no stray privilege on the routine. marker and witness are those of an access level
--- that includes the routine. It is inlined, and reads only the catalog caches.
+-- A quick test of whether a role may owe its privilege on a routine to something other than grant_idempotency(). If the
+-- result is false, idempotency_check_caller() skips its slow check. marker and witness are the two functions whose
+-- privileges show that a role holds one of the routine's access levels.
+--
+-- A role is suspect if it may execute the sentinel, which no level includes, or if it may execute the routine without
+-- holding that level. A member of the owner, who is the current user here, is never suspect. An unknown result counts
+-- as suspect. The function is inlined, and reads only the catalog caches.
 CREATE FUNCTION @extschema@.idempotency_is_suspect(role name, routine oid, marker oid, witness oid) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN ((has_function_privilege(role, @extschema@.idempotency_sentinel(), 'EXECUTE')
@@ -102,8 +128,11 @@ RETURN ((has_function_privilege(role, @extschema@.idempotency_sentinel(), 'EXECU
             AND has_function_privilege(role, routine, 'EXECUTE'))
         AND NOT pg_has_role(role, current_user, 'MEMBER')) IS NOT FALSE;
 
--- The same under SET ROLE. The login role counts too, because it could call through a SECURITY DEFINER function that it
--- owns. Both settings keep the name that a role had when they were set, so it may no longer exist.
+-- Applies idempotency_is_suspect() to a session that has run SET ROLE. The login role is tested as well as the current
+-- one, because the call could come through a SECURITY DEFINER function that the login role owns.
+--
+-- Both settings keep the name that a role had when they were set. If that name no longer exists, the session is
+-- suspect.
 CREATE FUNCTION @extschema@.idempotency_is_suspect_session(routine oid, marker oid, witness oid) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -118,7 +147,8 @@ BEGIN
     RETURN false;
 END $$;
 
--- The slow path of idempotency_check_caller(). Returns true, or raises 42501.
+-- The slow path of idempotency_check_caller(), for a caller that may have only a stray privilege on the routine.
+-- Returns true if the session's role has a proper grant, or if no role has a stray privilege. Otherwise raises 42501.
 CREATE FUNCTION @extschema@.idempotency_require_grant(routine oid, levels text[]) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -129,7 +159,8 @@ BEGIN
             RETURN true;
         END IF;
     END IF;
-    -- If no privilege is stray, the server's check is sufficient, even for a role that was renamed.
+    -- If no privilege is stray, the server's check is sufficient, even for a role that was renamed. A NULL proacl
+    -- stands for the built-in default, under which PUBLIC may execute the routine.
     IF NOT EXISTS (SELECT FROM pg_proc AS p,
                           aclexplode(NULLIF(COALESCE(p.proacl[:], acldefault('f', p.proowner)), '{}')) AS a
                     WHERE p.oid = routine AND idempotency_is_stray(a.grantee, levels, 'f')) THEN
@@ -138,10 +169,13 @@ BEGIN
     RETURN idempotency_deny(role);
 END $$;
 
--- Rejects a caller that has only stray privileges on the routine. The generator adds this check to the start of every
--- function that runs as the owner. It is inlined, and runs a query only if the caller may have such privileges.
--- Otherwise the server's EXECUTE check is sufficient, which also allows a call from a grantee's SECURITY DEFINER
--- function.
+-- Rejects a caller whose privilege on the routine does not come from grant_idempotency(). The generator adds this check
+-- to the start of every function that runs as the owner, except for triggers. It passes the function itself as routine,
+-- the access levels that include it, and the marker and witness of the first level. The result has no meaning.
+--
+-- The server has already checked EXECUTE. That is sufficient unless PUBLIC has the privilege or the session's role is
+-- suspect, so only those cases run a query. This keeps the inlined check fast, and also allows a call from a grantee's
+-- SECURITY DEFINER function.
 CREATE FUNCTION @extschema@.idempotency_check_caller(routine oid, levels text[], marker oid, witness oid)
 RETURNS boolean
 LANGUAGE sql STABLE
@@ -151,6 +185,7 @@ RETURN CASE WHEN has_function_privilege('public', routine, 'EXECUTE')
                       ELSE @extschema@.idempotency_is_suspect_session(routine, marker, witness) END
             THEN @extschema@.idempotency_require_grant(routine, levels) END;
 
+-- The slow path of idempotency_check_trigger(). Raises 42501 unless relation is a partition of the table records.
 CREATE FUNCTION @extschema@.idempotency_require_partition(relation oid, records oid) RETURNS boolean
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
@@ -158,19 +193,26 @@ BEGIN
                 THEN idempotency_deny(idempotency_session_role()::name) END;
 END $$;
 
--- Checks the table of a trigger function, which a role with a stray privilege could attach to a table of its own. It is
--- inlined, and runs at every commit of a reservation.
+-- Rejects a trigger that fires on a table other than idempotency_record, passed as records, or one of its partitions. A
+-- role with a stray privilege could attach a trigger function that runs as the owner to its own table, so the generator
+-- adds this check to each such function. It is inlined, because it runs at every commit of a reservation.
 CREATE FUNCTION @extschema@.idempotency_check_trigger(relation oid, records oid) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN CASE WHEN relation <> records THEN @extschema@.idempotency_require_partition(relation, records) END;
 
+-- Whether the current user holds exactly this access level: it may execute the level's marker function, and that
+-- privilege is not stray.
 CREATE FUNCTION @extschema@.idempotency_has_level(marker regproc, level text) RETURNS bool
 LANGUAGE sql STABLE
 RETURN has_function_privilege(marker, 'EXECUTE')
    AND @extschema@.idempotency_is_granted(current_user, marker, ARRAY[level]);
 
--- Whether the current user has an access level. Used by the views and find_attempt(), which run as the caller. The
--- scope is ignored, because every grant in this edition covers all scopes.
+-- Whether the current user has an access level, or one that includes it: operate includes support, and support includes
+-- read. Used by the views and find_attempt(), which run as the caller. The scope is ignored, because every grant in
+-- this edition covers all scopes.
+--
+-- A role that has no level, but may execute the sentinel, got its privileges wholesale, as from GRANT ON ALL FUNCTIONS.
+-- It gets an error instead of false, with which the views would merely look empty.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN

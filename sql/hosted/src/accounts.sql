@@ -13,9 +13,15 @@ BEGIN
         DETAIL = format('Key (account_id)=(%s) is not present in table "account".', account_id);
 END $$;
 
--- Debits an account once per key, or returns the stored response. If a concurrent call inserts the key first, the loop
--- reads its record with a new snapshot. While the balance changes, the key is listed as a running effect, so that a
--- trigger on account cannot replay the unfinished debit.
+-- Implements debit_once() and debit_request(): debits an account once per key, or returns the stored response.
+--
+-- 1. Check the arguments.
+-- 2. If the key has a record, return its response, or raise the error that explains why it cannot be replayed.
+-- 3. Insert the record, with a response that is predicted from the current balance. If a concurrent call has inserted
+--    the key first, return to step 2, which reads its record with a new snapshot.
+-- 4. Subtract the amount. Meanwhile the key is listed as a running effect, so that a trigger on account cannot replay
+--    the unfinished debit.
+-- 5. If the new balance differs from the prediction, correct the stored response.
 CREATE FUNCTION @extschema@.idempotency_debit(
     account_id int8, request_key text, amount int8, OUT response jsonb, OUT replayed bool, OUT created_at timestamptz
 )
@@ -30,6 +36,7 @@ DECLARE
     balance int8;
     unused text;
 BEGIN
+    -- One condition admits the usual call, with valid arguments and outside any effect.
     IF (idempotency_is_name(request_key) AND amount > 0 AND account_id IS NOT NULL AND effects = '') IS NOT TRUE THEN
         IF (request_key <> '' AND amount > 0) IS NOT TRUE THEN
             PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key, 'key_and_amount');
@@ -98,12 +105,14 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
+-- Debits an account once per key, and returns only the response.
 CREATE FUNCTION @extschema@.debit_once(account_id int8, request_key text, amount int8) RETURNS jsonb
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
     RETURN (idempotency_debit(account_id, request_key, amount)).response;
 END $$;
 
+-- Like debit_once(), but returns the whole outcome. The contract's retention gives its expires_at.
 CREATE FUNCTION @extschema@.debit_request(account_id int8, request_key text, amount int8)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
@@ -116,6 +125,14 @@ BEGIN
                               debit.response, 200);
 END $$;
 
+-- Credits an account once per subscriber and message ID. Returns the new balance, or NULL for a redelivery.
+--
+-- 1. Check the arguments.
+-- 2. If the message has a record, compare its account, amount and message with the arguments, and return NULL.
+-- 3. Insert the record. If a concurrent call has inserted it first, return to step 2, which reads that record with a
+--    new snapshot.
+-- 4. Add the amount. Meanwhile the message is listed as a running effect, so that a trigger on account cannot take the
+--    unfinished credit for a finished one.
 CREATE FUNCTION @extschema@.consume_once(
     subscriber text, message_id uuid, account_id int8, amount int8, message jsonb DEFAULT NULL
 ) RETURNS int8
@@ -129,6 +146,7 @@ DECLARE
     balance bigint;
     unused pg_catalog.text;
 BEGIN
+    -- One condition admits the usual call, with valid arguments and outside any effect.
     IF (idempotency_is_name(subscriber) AND message_id IS NOT NULL AND account_id IS NOT NULL AND amount > 0
         AND effects = '') IS NOT TRUE THEN
         PERFORM idempotency_check_name('subscriber', subscriber), idempotency_require('message_id', message_id),
@@ -151,6 +169,7 @@ BEGIN
                 PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'mismatch', '{/account_id}');
             ELSIF stored.amount IS NOT NULL AND (stored.amount, stored.message) IS DISTINCT FROM (amount, message) THEN
                 PERFORM idempotency_key_error(subscriber, 'consume:v1', message_id::text, 'mismatch',
+                    -- The paths that differ. If only one of the two messages is NULL, the whole message differs.
                     CASE WHEN stored.amount <> amount THEN ARRAY['/amount'] END
                     || CASE num_nulls(stored.message, message)
                            WHEN 0 THEN idempotency_differences(stored.message, message, '/message')
@@ -158,9 +177,11 @@ BEGIN
             END IF;
             RETURN NULL;
         ELSIF NOT (idempotency_is_scope(subscriber) AND idempotency_admit_body(message, NULL)) THEN
+            -- Only a new message must pass these checks.
             PERFORM idempotency_check_scope('subscriber', subscriber),
                     idempotency_check_body('message', message, NULL, 'Pass a smaller value.');
         END IF;
+        -- One query reads the contract's timeout and checks that the account exists.
         SELECT (SELECT c.wait_timeout FROM operation_contract AS c WHERE c.operation = 'consume:v1')
           INTO configured FROM account AS a WHERE a.account_id = account_id;
         IF NOT FOUND THEN

@@ -5,6 +5,7 @@ CREATE FUNCTION @extschema@.idempotency_is_name(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (name <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
 
+-- Whether a scope or subscriber is valid: it is not too long, and has a character other than white space.
 CREATE FUNCTION @extschema@.idempotency_is_scope(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (ltrim(name, E' \t\n\f\r') <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
@@ -13,22 +14,27 @@ CREATE FUNCTION @extschema@.idempotency_is_built_in(operation text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN operation = ANY ('{debit:v1,consume:v1,accept:v1}');
 
+-- Whether an operation is a lowercase name followed by a version, such as place-order:v1.
 CREATE FUNCTION @extschema@.idempotency_is_operation(operation text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (octet_length(operation) <= @max_name_bytes@
         AND operation COLLATE "C" ~ '^[a-z0-9][a-z0-9_.-]*:v[0-9]+$') IS TRUE;
 
+-- Whether these arguments identify a request of a user-defined operation. If the result is false, the caller runs
+-- idempotency_check_identity(), which reports the error or admits a rare case, such as a longer key.
 CREATE FUNCTION @extschema@.idempotency_is_request(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN @extschema@.idempotency_is_scope(scope) AND @extschema@.idempotency_is_name(request_key)
    AND @extschema@.idempotency_is_operation(operation) AND NOT @extschema@.idempotency_is_built_in(operation);
 
--- The account ID that a scope spells, or NULL if the scope is not a bigint in canonical form.
+-- The scope of a debit is its account ID as text. Returns that ID, or NULL if the scope is not a bigint in canonical
+-- form. The pattern admits up to 19 digits without leading zeros, and the range is that of bigint.
 CREATE FUNCTION @extschema@.idempotency_account_of(scope text) RETURNS int8
 LANGUAGE sql IMMUTABLE SET search_path FROM CURRENT
 RETURN CASE WHEN scope COLLATE "C" !~ '^(0|-?[1-9][0-9]{0,18})$' THEN NULL
             WHEN scope::numeric BETWEEN -9223372036854775808 AND 9223372036854775807 THEN scope::int8 END;
 
+-- Raises an error that names the argument if its value is NULL.
 CREATE FUNCTION @extschema@.idempotency_require(argument text, value anyelement) RETURNS void
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN
@@ -37,6 +43,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises an error that names the argument if its value, name, is NULL, empty or longer than max_bytes.
 CREATE FUNCTION @extschema@.idempotency_check_name(argument text, name text, max_bytes int4 DEFAULT @max_name_bytes@)
 RETURNS void
 LANGUAGE plpgsql AS $$
@@ -50,6 +57,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises an error for an invalid scope or subscriber. One that passes idempotency_check_name() can only be blank.
 CREATE FUNCTION @extschema@.idempotency_check_scope(argument text, name text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -59,6 +67,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises an error for an invalid operation. One that passes idempotency_check_name() can only have the wrong form.
 CREATE FUNCTION @extschema@.idempotency_check_operation(operation text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -68,13 +77,19 @@ BEGIN
     END IF;
 END $$;
 
+-- Checks a key against the length limit of its operation's contract, or against the default limit.
 CREATE FUNCTION @extschema@.idempotency_check_key(request_key text, contract @extschema@.operation_contract)
 RETURNS void
 LANGUAGE sql
 RETURN @extschema@.idempotency_check_name('request_key', request_key,
                                           COALESCE((contract).max_key_bytes, @default_key_bytes@));
 
--- Validates the scope, operation and key of a call that may refer to an existing record.
+-- Raises an error if the scope, operation or key of a call is invalid. The call may refer to an existing record, so
+-- this admits every value that may have been stored. idempotency_check_first_call() has the stricter checks for a new
+-- key.
+--
+-- Functions such as find_request() pass allows_built_in, because they also serve debits and messages. The scope of a
+-- debit must then be an account ID, and the key of a credit (consume:v1) must be a UUID.
 CREATE FUNCTION @extschema@.idempotency_check_identity(
     scope text, operation text, request_key text, contract @extschema@.operation_contract,
     allows_built_in bool DEFAULT false
@@ -120,6 +135,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises an error if the array of a batch is NULL, has more than one dimension, or has too many elements.
 CREATE FUNCTION @extschema@.idempotency_check_batch(argument text, elements anyarray) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -136,8 +152,10 @@ CREATE FUNCTION @extschema@.idempotency_allows_unknown_operations() RETURNS bool
 LANGUAGE sql STABLE
 RETURN lower(current_setting('idempotency.unknown_operations', true)) IS DISTINCT FROM 'refuse';
 
--- Whether a first call is valid without running idempotency_check_first_call(). May select lz4, through
--- idempotency_admit_body().
+-- The inlined test for a new key: whether its operation is allowed, and its key and request are within the contract's
+-- limits. If the result is false, the caller runs idempotency_check_first_call(), which reports the error.
+--
+-- For a large request, idempotency_admit_body() also selects lz4 compression for the caller's insert.
 CREATE FUNCTION @extschema@.idempotency_admit_first_call(
     request_key text, request jsonb, has_contract bool, max_key_bytes int4, max_request_bytes int4
 ) RETURNS bool
@@ -147,7 +165,10 @@ RETURN (has_contract OR @extschema@.idempotency_allows_unknown_operations())
    AND @extschema@.idempotency_admit_body(request, max_request_bytes);
 
 -- Applies the checks that only a new key must pass. A retry skips them, because the contract may have become stricter
--- since the first call. Also selects lz4, through idempotency_check_body().
+-- since the first call. contract is a row of NULLs if the operation has none, and request_key is NULL for an effect
+-- that runs without a key.
+--
+-- idempotency_check_body() also selects lz4 compression for the caller's insert.
 CREATE FUNCTION @extschema@.idempotency_check_first_call(
     operation text, request_key text, request jsonb, contract @extschema@.operation_contract
 ) RETURNS void

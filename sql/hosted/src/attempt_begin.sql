@@ -1,28 +1,35 @@
--- Beginning, taking over, finding and abandoning attempts.
+-- Beginning and taking over attempts.
 --
 -- attempt_store.sql defines "owner", "unsettled" and the special values of a record. fast_paths.sql explains the
 -- assignments to "unused".
 
--- For a released attempt, returns the time since which its outcome has been unknown, or NULL if no worker can have
--- called the provider. The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all
--- unfinished attempts. If the record has a token, that worker's entries are ignored.
+-- Decides whether a run of the released attempt r may have called the provider. If so, returns the time since which the
+-- outcome has been unknown, which is that of the latest history entry. Otherwise returns NULL.
+--
+-- A run certainly did nothing only if its worker called release_attempt(), or if an operator has since recorded the
+-- verdict retry. So the outcome is unknown if, after the last such verdict, there are fewer releases than runs.
+--
+-- If r has a token, that worker's entries are ignored, so that attempt_may_have_acted() can ask about the earlier runs.
+-- The view idempotency_unfinished_attempt has the same rule, but a cached plan on it may scan all unfinished attempts.
 CREATE FUNCTION @extschema@.idempotency_unsettled_from(r @extschema@.idempotency_record) RETURNS timestamptz
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- The outcome is unknown if there are fewer releases than runs after the last verdict retry, whose attempt number
-    -- is h.reconciled. The record's attempt number also counts the runs, so that a truncated history cannot make the
-    -- attempt look safely released.
+    -- h.reconciled is the number of the run that got the last verdict retry, or 0.
     RETURN (SELECT COALESCE(max(h.happened_at), r.created_at)
               FROM (SELECT h.*, COALESCE(max(h.attempt) FILTER (WHERE h.event = 'reconciled_retry'
                                                                   AND h.attempt <= r.attempt) OVER (), 0) AS reconciled
                       FROM idempotency_history(r.scope, r.operation, r.request_key) AS h
                      WHERE (h.token = r.token) IS NOT TRUE) AS h
+            -- Without a row, the result is NULL. The runs are counted both by the record's attempt number and in the
+            -- history, so that a truncated history cannot make the attempt look safely released.
             HAVING count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled)
                    < GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
                               count(*) FILTER (WHERE h.event IN ('begun', 'taken_over') AND h.attempt > h.reconciled)));
 END $$;
 
--- Whether a pending attempt without a valid lease may be performed again.
+-- Whether another run may start for a pending attempt that was released (its lease is -infinity) or whose lease has
+-- expired. It may if no earlier run can have called the provider. Otherwise the contract must declare the operation
+-- repeatable, and its period repeatable_for, if any, must not have passed.
 CREATE FUNCTION @extschema@.idempotency_may_repeat(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract
 ) RETURNS bool
@@ -44,7 +51,8 @@ BEGIN
          WHERE h.event = 'provider_key_replaced'));
 END $$;
 
--- Rejects a token that this key has had before, because the worker that was replaced may still use it.
+-- Rejects a caller's token that this key has had before, because the worker that was replaced may still use it. The
+-- result has no meaning, and only lets the caller use an assignment.
 CREATE FUNCTION @extschema@.idempotency_require_unused(scope text, operation text, request_key text, token uuid)
 RETURNS text
 LANGUAGE plpgsql AS $$
@@ -54,8 +62,12 @@ BEGIN
     RETURN CASE WHEN FOUND THEN idempotency_error('stale_token') END;
 END $$;
 
--- Transfers an attempt without a valid lease to a new worker, or marks its outcome as unknown if it may not be
--- repeated. The record must be locked. Returns the changed record.
+-- Called by begin_attempt() and claim_stale_attempts() for a locked, pending attempt without a valid lease. If another
+-- run may start, gives the attempt the next run's number, a token and a lease. Otherwise marks its outcome as unknown.
+-- Returns the changed record.
+--
+-- token is the new worker's choice, or NULL for a random one. bound limits a wait for the provider secret, in
+-- milliseconds.
 CREATE FUNCTION @extschema@.idempotency_take_over(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, lease interval, token uuid, bound int4
 ) RETURNS @extschema@.idempotency_record
@@ -71,6 +83,7 @@ BEGIN
         r.lease_until := idempotency_lease_end(lease, contract.lease);
         PERFORM idempotency_store_attempt(r, 'taken_over'), idempotency_note_acquired();
     ELSE
+        -- The lease of an unknown attempt holds the time since which its outcome has been unknown.
         r.lease_until := LEAST(CASE r.lease_until WHEN '-infinity' THEN idempotency_unsettled_from(r)
                                                   ELSE r.lease_until END, clock_timestamp());
         r.state := 'unknown';
@@ -79,6 +92,18 @@ BEGIN
     RETURN r;
 END $$;
 
+-- A worker calls this before it calls an external provider, and may proceed only if the result's state is acquired.
+-- After the arguments are checked, each round of the loop reads the key's record and handles one of these cases:
+--
+-- 1. There is no record. Insert one with a token and a lease, and return acquired. If a concurrent call has inserted
+--    the key first, start another round.
+-- 2. The attempt has finished, and the request is the same. Replay its result.
+-- 3. The attempt is unfinished, and this call will change it or another transaction may be changing it. Wait for the
+--    row lock, and start another round.
+-- 4. Another worker holds the lease, the outcome is unknown, or the wait has timed out. Report that, and change
+--    nothing.
+-- 5. The caller's token is the current one. Renew the lease, and return acquired again.
+-- 6. The lease has expired or was released. Take the attempt over, or mark it as unknown if it may not run again.
 CREATE FUNCTION @extschema@.begin_attempt(
     scope text, operation text, request_key text, request jsonb, lease interval DEFAULT NULL, token uuid DEFAULT NULL,
     wait_timeout interval DEFAULT NULL
@@ -89,9 +114,11 @@ DECLARE
     contract @extschema@.operation_contract;
     r @extschema@.idempotency_record;
     wait_ms integer;
+    -- Whether the record calls for case 5 or 6.
     would_change boolean;
-    -- NULL after the wait for the lock has timed out.
+    -- Whether this call holds the row lock. NULL after the wait for the lock has timed out.
     is_locked boolean := false;
+    -- NULL until the first wait for the row lock.
     has_waited boolean;
     provider_key pg_catalog.text;
     new_token pg_catalog.uuid;
@@ -110,6 +137,7 @@ BEGIN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         IF NOT FOUND THEN
+            -- The key is new.
             IF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
                                                 contract.max_key_bytes, contract.max_request_bytes) THEN
                 PERFORM idempotency_check_first_call(operation, request_key, request, contract);
@@ -151,6 +179,7 @@ BEGIN
             RETURN idempotency_attempt_result(r, r.state, replayed => true, retention => contract.retention,
                                               is_owner => false);
         ELSIF r.attempt IS NULL AND idempotency_is_held(scope, operation, request_key) THEN
+            -- The record is no attempt, but a reservation or a running effect of this transaction.
             PERFORM idempotency_error('own_effect');
         END IF;
 
@@ -166,6 +195,7 @@ BEGIN
             -- Read the record again, because it may have changed during the wait.
             CONTINUE WHEN is_locked IS NOT NULL;
         END IF;
+        -- Reject a different request, an abandoned key and a tombstone.
         PERFORM idempotency_check_retry(r, request);
         IF (would_change AND is_locked) IS NOT TRUE THEN
             RETURN idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'in_progress' ELSE r.state END,
@@ -186,7 +216,8 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
--- Checks the arguments that select a batch of attempts. operation may be NULL.
+-- Checks the arguments with which claim_stale_attempts() and find_recoverable_attempts() select attempts. A NULL
+-- operation selects all operations.
 CREATE FUNCTION @extschema@.idempotency_check_selection(max_rows int4, operation text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -200,6 +231,9 @@ BEGIN
     END IF;
 END $$;
 
+-- Lets a background worker take over up to max_rows pending attempts whose lease has expired or was released. Locked
+-- records are skipped, so that concurrent workers get different attempts. Each one is returned as acquired, or as
+-- unknown if it may not run again.
 CREATE FUNCTION @extschema@.claim_stale_attempts(
     max_rows int4, operation text DEFAULT NULL, lease interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_attempt
@@ -214,9 +248,10 @@ BEGIN
     FOR r IN SELECT * FROM idempotency_record AS i
               WHERE i.state = 'pending' AND i.lease_until <= started_at
                 AND (operation IS NULL OR i.operation = operation)
-              -- Expired leases come before released attempts.
+              -- Expired leases come before released attempts, whose lease is -infinity.
               ORDER BY i.lease_until = '-infinity', i.lease_until, i.attempt LIMIT max_rows FOR UPDATE SKIP LOCKED
     LOOP
+        -- Only the extension stores comparison options. The record may then lack part of its request.
         IF r.comparison IS NOT NULL THEN
             PERFORM idempotency_error('unsupported_record');
         END IF;
@@ -225,133 +260,4 @@ BEGIN
         RETURN NEXT idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END,
                                                replayed => false, retention => NULL, is_owner => r.state = 'pending');
     END LOOP;
-END $$;
-
--- Returns an attempt, with NULL in the columns that the given access level may not see.
-CREATE FUNCTION @extschema@.idempotency_find_attempt(scope text, operation text, request_key text, access text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 AS $$
-#variable_conflict use_variable
-DECLARE
-    contract @extschema@.operation_contract;
-    r @extschema@.idempotency_record;
-    outcome @extschema@.idempotency_outcome;
-    result @extschema@.idempotency_attempt;
-BEGIN
-    SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
-    IF NOT idempotency_is_request(scope, operation, request_key) THEN
-        PERFORM idempotency_check_identity(scope, operation, request_key, contract);
-    END IF;
-    SELECT * INTO r FROM idempotency_record AS i
-     WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
-    IF FOUND THEN
-        outcome := idempotency_outcome_of(r, NULL);
-        result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, is_owner => true);
-        result.request := CASE WHEN access IN ('support', 'operate') THEN r.request END;
-        result.token := CASE WHEN access IN ('use', 'operate') THEN r.token END;
-        IF access = 'read' THEN
-            SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL
-              INTO result.response, result.sqlstate, result.message, result.detail, result.hint, result.recovery_data,
-                   result.provider_key;
-        END IF;
-        RETURN NEXT result;
-    ELSE
-        PERFORM idempotency_check_key(request_key, contract);
-    END IF;
-END $$;
-
--- A SECURITY DEFINER function cannot identify its caller, so each access level has a dedicated wrapper, and may execute
--- only that wrapper.
-CREATE FUNCTION @extschema@.idempotency_attempt_for_use(scope text, operation text, request_key text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
-BEGIN
-    RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'use');
-END $$;
-
-CREATE FUNCTION @extschema@.idempotency_attempt_for_read(scope text, operation text, request_key text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
-BEGIN
-    RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'read');
-END $$;
-
-CREATE FUNCTION @extschema@.idempotency_attempt_for_support(scope text, operation text, request_key text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
-BEGIN
-    RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'support');
-END $$;
-
-CREATE FUNCTION @extschema@.idempotency_attempt_for_operate(scope text, operation text, request_key text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
-BEGIN
-    RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'operate');
-END $$;
-
-CREATE FUNCTION @extschema@.find_attempt(scope text, operation text, request_key text)
-RETURNS SETOF @extschema@.idempotency_attempt
-LANGUAGE plpgsql ROWS 1 SET search_path FROM CURRENT AS $$
-DECLARE
-    result @extschema@.idempotency_attempt;
-BEGIN
-    IF idempotency_has_access('operate') THEN
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_operate(scope, operation, request_key);
-    ELSIF idempotency_has_access('use') THEN
-        FOR result IN SELECT * FROM idempotency_attempt_for_use(scope, operation, request_key) LOOP
-            IF idempotency_has_access('support') THEN
-                result.request := (SELECT a.request
-                                     FROM idempotency_attempt_for_support(scope, operation, request_key) AS a);
-            END IF;
-            RETURN NEXT result;
-        END LOOP;
-    ELSIF idempotency_has_access('support') THEN
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_support(scope, operation, request_key);
-    ELSE
-        RETURN QUERY SELECT * FROM idempotency_attempt_for_read(scope, operation, request_key);
-    END IF;
-END $$;
-
--- Implements abandon_request() for an attempt, which is abandoned only if no worker can have called the provider.
--- Returns NULL if the record no longer exists.
-CREATE FUNCTION @extschema@.idempotency_abandon_attempt(
-    scope text, operation text, request_key text, bound int4, retention interval
-) RETURNS @extschema@.idempotency_outcome
-LANGUAGE plpgsql AS $$
-DECLARE
-    r idempotency_record;
-    state text;
-    outcome idempotency_outcome;
-BEGIN
-    r := idempotency_locked_attempt(bound, scope, operation, request_key, NULL);
-    state := idempotency_reported_state(r.state, r.lease_until);
-    outcome := idempotency_result('unknown', false, r.created_at);
-    IF r.state IS NULL THEN
-        RETURN NULL;
-    ELSIF r.state <> 'pending' THEN
-        outcome := idempotency_outcome_of(r, retention);
-    ELSIF state = 'in_progress' THEN
-        PERFORM idempotency_error('live_attempt');
-    ELSIF r.attempt IS NULL AND r.lease_until IS NULL THEN
-        PERFORM idempotency_error('committed_pending');
-    ELSIF state = 'released' AND r.recovery_point IS NULL AND (
-        -- Every worker has released the attempt, and the history lists all of its runs.
-        WITH history AS (SELECT * FROM idempotency_history(r.scope, r.operation, r.request_key))
-        SELECT count(*) >= r.attempt
-               AND bool_and((h.token IN (SELECT l.token FROM history AS l WHERE l.event = 'released')) IS TRUE)
-          FROM history AS h WHERE h.event IN ('begun', 'taken_over')
-    ) THEN
-        r.state := 'abandoned';
-        r.lease_until := NULL;
-        r.recovery_data := NULL;
-        r.completed_at := clock_timestamp();
-        PERFORM idempotency_store_attempt(r, 'abandoned');
-        RETURN idempotency_result('abandoned', false, r.created_at, r.completed_at);
-    END IF;
-    -- Nothing was changed. Roll back this block to release the row lock, which would keep the worker from storing its
-    -- result.
-    RAISE SQLSTATE 'IDM01';
-EXCEPTION WHEN SQLSTATE 'IDM01' THEN
-    RETURN outcome;
 END $$;

@@ -17,7 +17,8 @@ BEGIN
     END IF;
 END $$;
 
--- Locks and returns an attempt. Raises an error if it has a different token or has finished.
+-- Locks and returns the unfinished attempt of the worker that holds token. Raises an error if the attempt is missing,
+-- has a different token or has finished. wait_timeout is the contract's limit on the wait for the lock.
 CREATE FUNCTION @extschema@.idempotency_open_attempt(
     scope text, operation text, request_key text, token uuid, wait_timeout interval,
     OUT r @extschema@.idempotency_record
@@ -32,6 +33,8 @@ BEGIN
     END IF;
 END $$;
 
+-- A worker's heartbeat: restarts the lease if the worker still holds the pending attempt. Otherwise it raises no error,
+-- but returns the state from which the worker learns what has happened.
 CREATE FUNCTION @extschema@.renew_attempt(
     scope text, operation text, request_key text, token uuid, lease interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -48,16 +51,21 @@ BEGIN
         PERFORM idempotency_store_attempt(r);
         RETURN idempotency_owner_result(r, 'acquired');
     ELSIF r.token = token THEN
+        -- The token is still current, but the attempt has finished or is unknown.
         RETURN idempotency_owner_result(r, r.state, replayed => r.state <> 'unknown', retention => contract.retention);
     ELSIF r.state IS NOT NULL THEN
+        -- The token is old, so the result omits the current token, the checkpoint and the provider key.
         RETURN idempotency_attempt_result(r, idempotency_reported_state(r.state, r.lease_until),
                                           replayed => r.state NOT IN ('pending', 'unknown'),
                                           retention => contract.retention, is_owner => false);
     END IF;
+    -- There is no record, so the result has only the key and the state gone.
     SELECT scope, operation, request_key INTO r.scope, r.operation, r.request_key;
     RETURN idempotency_attempt_result(r, 'gone', replayed => false, retention => NULL, is_owner => false);
 END $$;
 
+-- Stores a worker's progress in its attempt, so that a worker that takes over can resume from there, and renews the
+-- lease. The transaction then commits synchronously.
 CREATE FUNCTION @extschema@.checkpoint_attempt(
     scope text, operation text, request_key text, token uuid, recovery_point text, recovery_data jsonb DEFAULT NULL,
     lease interval DEFAULT NULL
@@ -85,15 +93,20 @@ BEGIN
     RETURN idempotency_owner_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END);
 END $$;
 
--- Finishes a locked attempt and returns the changed record. If the attempt has already finished, its result must be the
--- same. A non-null note means that an operator is reconciling the attempt.
+-- Gives the locked attempt r its final state, response and status, and returns the changed record. A worker's call
+-- passes no note. reconcile_attempt() passes the operator's note, and its verdict as state.
+--
+-- If the attempt has already finished, the call is a retry: it changes nothing, and must have the same result.
+-- Otherwise the function checks that an earlier transaction began the run, that the response can be stored, and that
+-- the status is not transient. It then stores the result, and clears the lease and the recovery data.
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, state text, response jsonb,
     http_status int4, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_record
 LANGUAGE plpgsql AS $$
 DECLARE
-    -- A verdict always gets a history entry. The event is NULL if a worker's result needs none.
+    -- The event for the history. A verdict is recorded as reconciled_completed, reconciled_refused or abandoned. A
+    -- worker's result is recorded as completed or refused, or is NULL if the contract needs no entry for it.
     event text := CASE WHEN note IS NOT NULL AND state <> 'abandoned' THEN 'reconciled_' || state
                        WHEN note IS NOT NULL OR idempotency_records_finish(contract.reconcile, r.attempt, r.state)
                        THEN state END;
@@ -106,6 +119,7 @@ BEGIN
         END IF;
         RETURN r;
     ELSIF idempotency_local('acquired') <> '' THEN
+        -- This transaction has acquired some attempt, so check that it was not this one.
         PERFORM idempotency_require_durable(r);
     END IF;
     IF NOT idempotency_admit_body(response, contract.max_response_bytes) THEN
@@ -125,7 +139,9 @@ BEGIN
     RETURN r;
 END $$;
 
--- Stores the result of the worker that holds token. state is completed or refused.
+-- Implements refuse_attempt(), and complete_attempt() outside its fast path: locks the attempt, checks that token is
+-- current, and stores the worker's result. state is completed or refused. If the attempt already had that state, the
+-- call is a retry, and is reported as replayed.
 CREATE FUNCTION @extschema@.idempotency_finish_attempt(
     scope text, operation text, request_key text, token uuid, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_attempt
@@ -140,7 +156,7 @@ BEGIN
         PERFORM idempotency_require('response', response), idempotency_check_status(http_status);
     END IF;
     -- Wait for at least a second: a polling retry locks the row briefly, which must not keep the worker from storing
-    -- the result.
+    -- the result. Unlike GREATEST, int4larger() keeps a NULL, which means no limit.
     r := idempotency_locked_attempt(int4larger(wait_ms, 1000), scope, operation, request_key, token);
     IF r.token IS DISTINCT FROM token THEN
         PERFORM idempotency_key_error(scope, operation, request_key, 'stale_token');
@@ -157,12 +173,14 @@ BEGIN
     RETURN idempotency_finish_attempt(scope, operation, request_key, token, 'refused', response, http_status);
 END $$;
 
--- Marks a locked attempt as unknown, unless its worker has already done so. Returns the note that the history has.
+-- Marks the locked attempt r as unknown on behalf of its worker, ends its lease, and returns note. If that worker has
+-- already done so, changes nothing and returns the earlier note, by which the caller can recognize a retry.
 CREATE FUNCTION @extschema@.idempotency_mark_unknown(r @extschema@.idempotency_record, note text) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
     earlier_note text;
 BEGIN
+    -- If this transaction has acquired some attempt, check that it was not this one.
     PERFORM idempotency_require_durable(r) WHERE idempotency_local('acquired') <> '';
     SELECT h.note INTO earlier_note FROM idempotency_history(r.scope, r.operation, r.request_key) AS h
      WHERE r.state = 'unknown' AND h.event = 'marked_unknown' AND h.token = r.token ORDER BY h.happened_at DESC LIMIT 1;
@@ -175,6 +193,8 @@ BEGIN
     RETURN note;
 END $$;
 
+-- Records that a worker does not know whether the provider acted. The worker may retry the call, but only with the same
+-- note.
 CREATE FUNCTION @extschema@.mark_attempt_unknown(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -185,6 +205,7 @@ DECLARE
 BEGIN
     PERFORM idempotency_check_note(note);
     r := idempotency_open_attempt(scope, operation, request_key, token, contract.wait_timeout);
+    -- End the lease in this copy of the record too, from which the result is built.
     r.lease_until := LEAST(r.lease_until, clock_timestamp());
     IF idempotency_mark_unknown(r, note) IS DISTINCT FROM note THEN
         PERFORM idempotency_key_error(scope, operation, request_key, 'ended_differently');
@@ -192,8 +213,12 @@ BEGIN
     RETURN idempotency_owner_result(r, 'unknown');
 END $$;
 
--- Gives up the token and the lease, and records event in the history. A lease of -infinity marks an attempt as
--- released. The event 'retried' requires a repeatable operation, because the provider may have acted.
+-- Ends a worker's run without an outcome, so that the next caller can take the attempt over. It clears the token, sets
+-- the lease to -infinity, which marks an attempt as released, and records event in the history:
+--
+-- - 'released', from release_attempt(), declares that the run did nothing.
+-- - 'retried', from retry_attempt() or fail_attempt(), means that the provider may have acted. The operation must
+--   therefore be repeatable, and an earlier transaction must have begun the run.
 CREATE FUNCTION @extschema@.idempotency_release_attempt(
     scope text, operation text, request_key text, token uuid, event text, note text
 ) RETURNS @extschema@.idempotency_attempt
@@ -233,7 +258,16 @@ BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'retried', note);
 END $$;
 
--- Applies an operator's verdict: retry releases the attempt for another run, and the other verdicts finish it.
+-- Applies an operator's verdict to an attempt that no worker is running, usually after the operator has asked the
+-- provider what happened. The verdicts completed, refused and abandoned finish the attempt, and retry allows another
+-- run.
+--
+-- 1. Check the arguments.
+-- 2. Lock the attempt, and read its history.
+-- 3. If expected_token is given, check that it names the latest run, so that a verdict on one run is not applied to a
+--    later one.
+-- 4. Reject a verdict that the attempt's state does not allow.
+-- 5. Finish the attempt. For the verdict retry, release it instead, with a new provider key if that was requested.
 CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text, operation text, request_key text, verdict text, note text, response jsonb DEFAULT NULL,
     http_status int4 DEFAULT NULL, expected_token uuid DEFAULT NULL, new_provider_key bool DEFAULT false
@@ -246,9 +280,12 @@ DECLARE
     wait_ms integer;
     state pg_catalog.text;
     is_safely_released boolean;
+    -- Whether the latest run has already got the verdict retry.
     has_retry_verdict boolean;
     is_current_entry boolean;
+    -- If expected_token is the ID of a history entry of the latest run, the event of that entry.
     expected_event pg_catalog.text;
+    -- The token with which the latest run began.
     last_token pg_catalog.uuid;
     run_token pg_catalog.uuid;
     old_token pg_catalog.uuid;
@@ -299,11 +336,14 @@ BEGIN
     ELSIF is_safely_released AND has_retry_verdict AND (verdict = 'retry' OR expected_token IS NULL) THEN
         PERFORM idempotency_error('has_verdict');
     ELSIF is_safely_released AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
+        -- The next caller can already take the attempt over, so this verdict would change nothing.
         PERFORM idempotency_error('was_released');
     ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
           AND NOT (is_safely_released AND r.recovery_point IS NULL) THEN
+        -- Only an attempt that has certainly done nothing can be abandoned.
         PERFORM idempotency_error('may_have_acted');
     ELSIF verdict <> 'retry' THEN
+        -- The verdict is final. An abandoned attempt has no status.
         http_status := CASE WHEN verdict <> 'abandoned' THEN http_status END;
         RETURN idempotency_attempt_result(idempotency_end_attempt(r, contract, verdict, response, http_status, note),
                                           verdict, replayed => r.state = verdict, retention => contract.retention,

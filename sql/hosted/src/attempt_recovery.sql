@@ -2,6 +2,8 @@
 --
 -- attempt_store.sql defines "owner", "unsettled" and the special values of a record.
 
+-- A worker calls this when its run has failed and the provider may have acted, as after a timeout. If the operation is
+-- repeatable, a pending attempt is released for another run. Otherwise it is marked as unknown. Returns the new state.
 CREATE FUNCTION @extschema@.fail_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL, http_status int4 DEFAULT NULL,
     OUT state text
@@ -17,10 +19,11 @@ BEGIN
         PERFORM idempotency_check_status(http_status);
         RETURN;
     END IF;
-    -- Wait for at least a second, as idempotency_finish_attempt() does.
+    -- Wait for at least a second, because a polling retry locks the row briefly. int4larger() keeps a NULL (no limit).
     r := idempotency_locked_attempt(int4larger(idempotency_bound(NULL, contract.wait_timeout), 1000), scope, operation,
                                     request_key, token);
     IF r.token IS DISTINCT FROM token OR r.state NOT IN ('pending', 'unknown') THEN
+        -- The token is old, or the attempt has finished or is missing. Only report its state.
         state := CASE WHEN r.state IS NULL THEN 'gone' ELSE idempotency_reported_state(r.state, r.lease_until) END;
     ELSIF r.state = 'pending' AND contract.repeatable THEN
         state := (idempotency_release_attempt(scope, operation, request_key, token, 'retried', note)).state;
@@ -31,6 +34,8 @@ BEGIN
     END IF;
 END $$;
 
+-- Lets the worker that holds token ask whether another run may have called the provider. That is so if the token is no
+-- longer current, or if the outcome of an earlier run is unknown. It takes no row lock.
 CREATE FUNCTION @extschema@.attempt_may_have_acted(
     scope text, operation text, request_key text, token uuid, OUT may_have_acted bool
 )
@@ -39,6 +44,7 @@ LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
     r @extschema@.idempotency_record;
 BEGIN
+    -- This call only checks the arguments.
     PERFORM idempotency_owner_contract(scope, operation, request_key, token);
     SELECT * INTO r FROM idempotency_record AS i
      WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
@@ -48,6 +54,7 @@ BEGIN
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;
 
+-- Returns the setting reconcile of an operation, which is true unless its contract sets it to false.
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE plpgsql @as_owner@ AS $$
 #variable_conflict use_variable
@@ -56,6 +63,8 @@ BEGIN
     RETURN NOT EXISTS (SELECT FROM operation_contract AS c WHERE c.operation = operation AND NOT c.reconcile);
 END $$;
 
+-- Checks the arguments of find_recoverable_attempts(). It runs as the owner, because the caller may not execute the
+-- functions that make the checks.
 CREATE FUNCTION @extschema@.idempotency_check_page(operation text, older_than interval, max_rows int4) RETURNS void
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN
@@ -66,7 +75,9 @@ BEGIN
     END IF;
 END $$;
 
--- Runs as the caller, like the view's filter, so that a role without access operate never gets an empty list.
+-- Checks the caller and the arguments of find_recoverable_attempts(). The view that it reads hides every row from a
+-- role without access operate, and an empty list would suggest that nothing needs recovery. So this function makes the
+-- same test, also as the caller, and raises an error.
 CREATE FUNCTION @extschema@.idempotency_check_recovery(operation text, older_than interval, max_rows int4) RETURNS void
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN

@@ -9,6 +9,7 @@
 --
 -- fast_paths.sql explains the assignments to "unused".
 
+-- Adds an event to the history of an attempt, with the session's roles and application name.
 CREATE FUNCTION @extschema@.idempotency_add_history(
     scope text, operation text, request_key text, attempt int4, event text, token uuid, note text DEFAULT NULL
 ) RETURNS void
@@ -26,17 +27,21 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM idempotency_attempt_history AS h WHERE h.scope = $1 AND h.operation = $2 AND h.request_key = $3
 $$;
 
--- Whether the history records that an attempt has been finished by its worker. With "reconcile": false, a first run
--- that goes straight from its beginning to its response writes no history. The arguments are from before the change.
+-- Whether a worker's result needs an entry in the history. It does, unless the contract has "reconcile": false and the
+-- attempt goes straight from its first run to its response. attempt and state are the record's values before it
+-- finishes, and reconcile is NULL if the contract does not set it.
 CREATE FUNCTION @extschema@.idempotency_records_finish(reconcile bool, attempt int4, state text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
 
--- Writes a changed record, and adds event to its history unless that is NULL. If the first run omitted its entry begun,
--- that entry may be added first. If the change clears the record's token, the event's entry gets old_token.
+-- Writes r, a changed copy of a locked attempt, to its record, and records the change in the history.
 --
--- An event, or any state other than pending, makes the transaction commit synchronously. The result has no meaning, and
--- only lets the caller use an assignment.
+-- 1. If the first run omitted its history entry begun, and that entry is now needed, add it.
+-- 2. Update the record.
+-- 3. Add event to the history, unless it is NULL. If the change clears the token, the entry gets old_token.
+-- 4. After an event, or for any state other than pending, make the transaction commit synchronously.
+--
+-- The result has no meaning, and only lets the caller use an assignment.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
     r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
 ) RETURNS text
@@ -44,11 +49,11 @@ LANGUAGE plpgsql AS $$
 DECLARE
     unused text;
 BEGIN
-    -- Old tokens are checked against the entry begun, which a first run with "reconcile": false omits. The contract may
-    -- have changed since, so only the history shows whether it is missing. The role that began the run is not known,
-    -- and is stored as ''. The entry is not needed for a change without an event, which keeps the token, or when the
-    -- worker stores its result, after which no other run can begin.
+    -- With "reconcile": false, a first run writes no entry begun. Once another run can follow, that entry is needed to
+    -- reject the first run's token. No run can follow a change without an event, or the worker's result.
     IF event IS NOT NULL AND event NOT IN ('completed', 'refused') THEN
+        -- The contract may have changed, so only an empty history shows that the entry is missing. The role that began
+        -- the run is not known, and is stored as ''.
         INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, token,
                                                  role, login_role)
         SELECT i.scope, i.operation, i.request_key, i.created_at, 'begun', 1, i.token, '', ''
@@ -72,8 +77,11 @@ BEGIN
     RETURN CASE WHEN event IS NOT NULL OR r.state <> 'pending' THEN idempotency_commit_synchronously() END;
 END $$;
 
--- Waits for a transaction that is changing a record, and keeps the row lock if keeps_lock is true. Returns whether the
--- row is now locked, or NULL after waiting for bound milliseconds.
+-- Waits for any transaction that is changing the record r, by locking its row. A caller that will change the record
+-- passes keeps_lock. For any other caller the lock is released at once, so that it does not block the worker.
+--
+-- Returns whether the row is now locked, or NULL after waiting for bound milliseconds. If the caller's lock_timeout,
+-- passed as caller_timeout, is shorter and ends the wait, its error passes through.
 CREATE FUNCTION @extschema@.idempotency_lock_attempt(
     caller_timeout text, bound int4, r @extschema@.idempotency_record, keeps_lock bool
 ) RETURNS bool
@@ -100,8 +108,17 @@ EXCEPTION
         RETURN NULL;
 END $$;
 
--- Returns the current record of a key, or a row of NULLs if there is none. The record is locked if it is pending or
--- unknown and has the given token; a NULL token matches any.
+-- Returns the current record of a key to a function that wants to change an attempt, or a row of NULLs if there is
+-- none. The record is locked if it is pending or unknown and has the given token; a NULL token matches any. The caller
+-- must check the token and the state itself. A wait of more than bound milliseconds raises "in progress".
+--
+-- 1. Try to lock the row without waiting.
+-- 2. Otherwise read the record, and return it if there is nothing to lock.
+-- 3. Wait for the row lock, and return to step 2, because the record may have changed during the wait.
+--
+-- Above READ COMMITTED, the snapshot can show an outdated token, or miss the record. The function then briefly locks
+-- the row or inserts the key even for a caller that cannot change the record, so that an outdated snapshot raises
+-- 40001.
 CREATE FUNCTION @extschema@.idempotency_locked_attempt(
     bound int4, scope text, operation text, request_key text, token uuid
 ) RETURNS @extschema@.idempotency_record
@@ -111,6 +128,7 @@ DECLARE
     r idempotency_record;
     has_one_snapshot bool := current_setting('transaction_isolation') <> 'read committed';
     is_read_only bool := current_setting('transaction_read_only') = 'on';
+    -- Whether the record exists and has the caller's token.
     may_change bool;
     is_locked bool;
 BEGIN
@@ -134,6 +152,7 @@ BEGIN
         THEN
             RETURN r;
         ELSIF NOT FOUND THEN
+            -- Only reached above READ COMMITTED, where the key may have a record that the snapshot cannot see.
             PERFORM idempotency_probe(bound, scope, operation, request_key);
             RETURN r;
         END IF;
@@ -148,12 +167,16 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
--- Creates the secret from which provider keys are derived, or returns the one that a concurrent call has created.
+-- Called by the first attempt in a database. Creates the secret from which provider keys are derived, or returns the
+-- one that a concurrent call has created.
+--
+-- It waits for such a call for up to bound milliseconds, and then raises "in progress". If the caller's lock_timeout,
+-- passed as caller_timeout, is shorter and ends the wait, its error passes through.
 CREATE FUNCTION @extschema@.idempotency_create_secret(caller_timeout text, bound int4) RETURNS uuid
 LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
-    -- Wait for at least a second: concurrent first attempts with different keys wait for each other here, and should
-    -- not fail.
+    -- Raise bound to at least a second: concurrent first attempts with different keys wait for each other here, and
+    -- should not fail. int4larger() keeps a NULL, which means no limit.
     is_limited bool := idempotency_limit_wait(int4larger(bound, 1000), caller_timeout);
     secret uuid;
 BEGIN
@@ -170,7 +193,9 @@ EXCEPTION WHEN lock_not_available THEN
     RAISE;
 END $$;
 
--- Derives the key that an attempt sends to its provider. To get a new one, pass the previous key as replaced.
+-- Derives the idempotency key that an attempt sends to its provider, from the attempt's identity and the database's
+-- secret. To get a different key, pass the previous one as replaced. If the secret does not exist yet, it is created,
+-- and bound limits the wait for a concurrent creation, in milliseconds.
 CREATE FUNCTION @extschema@.idempotency_provider_key(
     bound int4, scope text, operation text, request_key text, replaced text DEFAULT NULL
 ) RETURNS text
@@ -185,8 +210,9 @@ BEGIN
     RETURN @extschema@.idempotency_derive_provider_key(secret, ARRAY[scope, operation, request_key, replaced]);
 END $$;
 
--- Builds the result of an attempt function. It includes the token, the checkpoint and the provider key only if is_owner
--- is true: for the current worker, for an operator, and for find_attempt(), which filters them itself.
+-- Builds the result of an attempt function from the record r and the state to report. It includes the token, the
+-- checkpoint and the provider key only if is_owner is true: for the current worker, for an operator, and for
+-- find_attempt(), which filters them itself.
 CREATE FUNCTION @extschema@.idempotency_attempt_result(
     r @extschema@.idempotency_record, state text, replayed bool, retention interval, is_owner bool
 ) RETURNS @extschema@.idempotency_attempt
@@ -200,19 +226,23 @@ BEGIN
     END IF;
     RETURN ROW(r.scope, r.operation, r.request_key, state, replayed, r.response, r.http_status, r.sqlstate, r.message,
                r.detail, r.hint, r.created_at, r.completed_at,
+               -- expires_at
                CASE WHEN state IN ('completed', 'refused') THEN idempotency_after(r.completed_at, retention) END,
+               -- 0 (no numbered run) and -infinity (released) are internal values.
                r.token, NULLIF(r.attempt, 0), NULLIF(r.lease_until, '-infinity'),
+               -- retry_after
                CASE WHEN state = 'in_progress' THEN idempotency_time_until(r.lease_until) END,
                r.recovery_point, r.recovery_data, r.provider_key,
                CASE WHEN state = 'acquired' THEN r.request END)::idempotency_attempt;
 END $$;
 
+-- The time that remains until a deadline, or 0 if the deadline has passed, is infinite or is NULL.
 CREATE FUNCTION @extschema@.idempotency_time_until(deadline timestamptz) RETURNS interval
 LANGUAGE sql SET search_path FROM CURRENT
 RETURN make_interval(secs => GREATEST(CASE WHEN isfinite(deadline)
                                            THEN date_part('epoch', deadline - clock_timestamp()) END, 0));
 
--- Makes current_request() return this attempt.
+-- Makes current_request() return this attempt, by storing it as a JSON array in a transaction-local setting.
 CREATE FUNCTION @extschema@.idempotency_set_current(scope text, operation text, request_key text, attempt int4)
 RETURNS text
 LANGUAGE sql
@@ -230,8 +260,8 @@ BEGIN
     RETURN idempotency_attempt_result(r, state, replayed, retention, is_owner => true);
 END $$;
 
--- Whether a lease argument is valid. NULL selects the default. The lower limit, half a microsecond, admits the shortest
--- positive interval.
+-- Whether a lease argument is valid. NULL selects the default. The limits are in seconds, of which a day has 86400. The
+-- lower one, half a microsecond, admits the shortest positive interval.
 CREATE FUNCTION @extschema@.idempotency_is_lease(lease interval) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN lease IS NULL OR date_part('epoch', lease) BETWEEN 0.0000005 AND @max_lease_days@ * 86400;
@@ -244,11 +274,14 @@ BEGIN
     END IF;
 END $$;
 
+-- The end of a lease that starts now. Its length is the call's argument, or else the contract's setting, or else the
+-- default, and is capped at the longest lease. It is added in seconds, so that a day is 86400 seconds in any time zone.
 CREATE FUNCTION @extschema@.idempotency_lease_end(argument interval, configured interval) RETURNS timestamptz
 LANGUAGE sql
 RETURN clock_timestamp() + make_interval(secs => LEAST(
     date_part('epoch', COALESCE(argument, configured, '@default_lease_seconds@ seconds')), @max_lease_days@ * 86400));
 
+-- Raises an error if the note for a history entry is blank or too long. NULL, for no note, is valid.
 CREATE FUNCTION @extschema@.idempotency_check_note(note text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -259,20 +292,25 @@ BEGIN
     END IF;
 END $$;
 
--- Identifies a run in the setting idempotency_sql.acquired. It is unrelated to idempotency_run() in effects.sql.
+-- Returns the text by which the setting idempotency_sql.acquired lists one run of an attempt. It is unrelated to the
+-- function of the same name that implements run_once().
 CREATE FUNCTION @extschema@.idempotency_run(scope text, operation text, request_key text, token uuid) RETURNS text
 LANGUAGE sql STABLE
 RETURN array_to_json(ARRAY[scope, operation, request_key, token::text])::text;
 
--- Notes that this transaction has acquired an attempt. Pass run if the acquisition has no history entry. The setting
--- starts with 'on', so that it is not empty even if it lists no run.
+-- Notes in the setting idempotency_sql.acquired that this transaction has begun or taken over an attempt, for
+-- idempotency_require_durable(). If the history has no entry for that, pass run, from idempotency_run(), which is
+-- appended to the setting. The setting starts with 'on', so that it is not empty even if it lists no run.
 CREATE FUNCTION @extschema@.idempotency_note_acquired(run text DEFAULT NULL) RETURNS text
 LANGUAGE sql
 RETURN @extschema@.idempotency_set_local(
     'acquired', COALESCE(NULLIF(@extschema@.idempotency_local('acquired'), ''), 'on') || COALESCE(run, ''));
 
--- Rejects finishing an attempt that this transaction began: the provider was called before the record was durable.
--- idempotency.transactional_tests allows it, and prevents the commit instead.
+-- A worker must commit begin_attempt() before it calls the provider, or a crash would lose the record of that call. So
+-- this function raises an error if the current transaction both began the run of r and is now ending it.
+--
+-- Tests that roll everything back can allow that with idempotency.transactional_tests. The transaction is then
+-- prevented from committing instead.
 CREATE FUNCTION @extschema@.idempotency_require_durable(r @extschema@.idempotency_record) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -293,9 +331,11 @@ BEGIN
     END IF;
 END $$;
 
--- Queues the deferred trigger idempotency_test_rolled_back, which rejects the commit, by an update that changes no
--- value. mark is 'queued' at first, and the statement's time when the trigger queues itself again. Returns false if the
--- record no longer exists.
+-- Keeps a transactional test from committing. It queues the deferred trigger idempotency_test_rolled_back, by an update
+-- of the record r that changes no value. Returns false if the record no longer exists.
+--
+-- mark is stored in the setting idempotency_sql.test, which enables the trigger. It is 'queued' at first, and the
+-- statement's time when the trigger queues itself again.
 CREATE FUNCTION @extschema@.idempotency_prevent_commit(r @extschema@.idempotency_record, mark text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -306,8 +346,11 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Rejects the commit of a transactional test. Like idempotency_require_finished(), it tolerates SET CONSTRAINTS ALL
--- IMMEDIATE, which test frameworks run before they roll back.
+-- The deferred trigger that rejects the commit of a transactional test.
+--
+-- Test frameworks run SET CONSTRAINTS ALL IMMEDIATE before they roll back, which also fires the trigger and must not
+-- fail. So the trigger notes the statement's time and queues itself again. It raises the error only when it fires a
+-- second time in the same statement, as it does at commit.
 CREATE FUNCTION @extschema@.idempotency_require_rollback() RETURNS trigger
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN
@@ -319,6 +362,7 @@ BEGIN
     PERFORM idempotency_error('transactional_test');
 END $$;
 
+-- idempotency_prevent_commit() queues this trigger. It fires under every session_replication_role.
 CREATE CONSTRAINT TRIGGER idempotency_test_rolled_back
     AFTER UPDATE OF request_key ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (current_setting('idempotency_sql.test', true) <> '')

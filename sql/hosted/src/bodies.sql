@@ -8,7 +8,8 @@ CREATE FUNCTION @extschema@.idempotency_size(body jsonb) RETURNS int4
 LANGUAGE sql STABLE
 RETURN pg_column_size(body #> '{}');
 
--- A path that matches numbers beyond 1e99 in magnitude. It also matches NaN, which compares as greater than any number.
+-- A JSON path that matches numbers beyond 1e99 in magnitude, at any depth. A value with such a number needs further
+-- checks, because its text can be huge. The path also matches NaN, which compares as greater than any number.
 CREATE FUNCTION @extschema@.idempotency_large_numbers() RETURNS jsonpath
 LANGUAGE sql IMMUTABLE
 RETURN 'strict $.** ? (@.abs() > 1e99)'::jsonpath;
@@ -22,15 +23,22 @@ BEGIN
                         WHERE scale(n::numeric) IS NULL);
 END $$;
 
--- Whether a value is small enough to be stored without further checks, and without lz4. One byte of jsonb prints as at
--- most 9217 bytes.
+-- The inlined test of whether a value is so small that it needs neither further checks nor lz4 compression.
+--
+-- The size limit also applies to the value's text. One byte of jsonb prints as at most 9217 bytes, because a number of
+-- a few bytes can have about 147,000 digits. A value whose size is at most the limit divided by 9217 is therefore safe,
+-- unless it contains NaN or an infinity, which the path for large numbers finds.
 CREATE FUNCTION @extschema@.idempotency_is_small(body jsonb, max_bytes int4) RETURNS bool
 LANGUAGE sql STABLE
 RETURN body IS NULL OR @extschema@.idempotency_size(body) <= LEAST(max_bytes, @default_body_bytes@) / 9217
                    AND NOT body @? @extschema@.idempotency_large_numbers();
 
--- A lower bound for the number of digits in a value's text, computed without printing it. In the binary form of a
--- numeric, bytes 2 and 3 are the signed weight in groups of four digits.
+-- A lower bound for the number of digits that the numbers in a value have as text. It is computed without printing
+-- them, because a small jsonb value can be huge as text.
+--
+-- A number has scale() digits after the point, and at least 4 * weight before it. The weight is its exponent in base
+-- 10000, and is in bytes 2 and 3 of its binary form, so 4 * weight is 1024 * byte 2 + 4 * byte 3. Below 10000, the
+-- weight is zero or negative, and is not counted.
 CREATE FUNCTION @extschema@.idempotency_digits(body jsonb) RETURNS int8
 LANGUAGE plpgsql IMMUTABLE SET search_path FROM CURRENT AS $$
 BEGIN
@@ -41,8 +49,12 @@ BEGIN
               FROM jsonb_array_elements(jsonb_path_query_array(body, 'strict $.** ? (@.type() == "number")')) AS n);
 END $$;
 
--- Why a value cannot be stored, as an error's name and numbers separated by |, or NULL. A value that is too long as
--- text or too deep would break pg_dump or the restore.
+-- Returns NULL if a request, response or message can be stored. Otherwise returns the name of an error and its values,
+-- separated by |, such as 'too_large|2000|1000'. A max_bytes of NULL means the default limit.
+--
+-- It checks the binary size, the depth, that all numbers are finite, and the size as text. A value that fails one of
+-- the last three would break pg_dump or the restore. Printing a value is expensive, so its text is measured only if the
+-- estimates leave the result open.
 CREATE FUNCTION @extschema@.idempotency_body_problem(body jsonb, max_bytes int4) RETURNS text
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -66,6 +78,7 @@ BEGIN
         IF digits + 6 * size <= max_bytes THEN
             RETURN NULL;
         ELSIF digits > max_bytes + @default_body_bytes@ THEN
+            -- The text is far beyond the limit. Closer to the limit, it is printed to report its exact size.
             RETURN format('too_large_as_text|over %s|%s', digits, max_bytes);
         END IF;
     -- Without large numbers, text is at most 1375 times the binary size: 12 bytes can hold 16383 decimal places.
@@ -76,8 +89,9 @@ BEGIN
     RETURN CASE WHEN size > max_bytes THEN format('too_large_as_text|%s|%s', size, max_bytes) END;
 END $$;
 
--- Compresses with lz4, if the server has it, until the calling SECURITY DEFINER function returns. Unlike a column's
--- compression method, this leaves nothing in a dump that needs lz4.
+-- Makes the following writes compress large values with lz4, if the server has it. The SET clause of the calling
+-- SECURITY DEFINER function restores the setting when that function returns. Unlike a column's compression method, this
+-- leaves nothing in a dump that needs lz4. The result has no meaning.
 CREATE FUNCTION @extschema@.idempotency_use_lz4() RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -86,7 +100,8 @@ EXCEPTION WHEN invalid_parameter_value THEN
     RETURN NULL;
 END $$;
 
--- The part of idempotency_admit_body() that is not inlined, so that a small value does not pay for initializing it.
+-- Selects lz4 compression, and returns whether a value can be stored. This part of idempotency_admit_body() is not
+-- inlined, so that a small value does not pay for initializing it.
 CREATE FUNCTION @extschema@.idempotency_admit_large_body(body jsonb, max_bytes int4) RETURNS bool
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -101,8 +116,8 @@ CREATE FUNCTION @extschema@.idempotency_admit_body(body jsonb, max_bytes int4) R
 LANGUAGE sql
 RETURN @extschema@.idempotency_is_small(body, max_bytes) OR @extschema@.idempotency_admit_large_body(body, max_bytes);
 
--- Raises an error if a value cannot be stored. It also always calls idempotency_use_lz4(), so that the caller's
--- following write compresses the value with lz4.
+-- Raises an error if a value cannot be stored. argument is the value's name in the message, and advice is for the hint.
+-- It also always calls idempotency_use_lz4(), so that the caller's following write compresses the value with lz4.
 CREATE FUNCTION @extschema@.idempotency_check_body(
     argument text, body jsonb, max_bytes int4,
     advice text DEFAULT 'Pass a smaller value, or raise the limit with configure_operation().'
@@ -113,13 +128,15 @@ DECLARE
     unused text := idempotency_use_lz4();
 BEGIN
     IF problem IS NOT NULL THEN
+        -- problem is the error's name followed by its values, separated by |.
         PERFORM idempotency_error(parts[1], VARIADIC argument || parts[2:] || advice)
            FROM string_to_array(problem COLLATE "C", '|') AS parts;
     END IF;
 END $$;
 
--- The work of comparing an array's elements or an object's members with another's. The unit is the comparison of one
--- byte, about 10 ns. Each child also becomes a row, which is joined and sorted.
+-- Estimates the work of comparing an array's elements or an object's members with another's, so that
+-- idempotency_differences() can limit its time. The unit is the comparison of one byte, about 10 ns. Each child costs
+-- another 200 units, because it becomes a row that is joined and sorted.
 CREATE FUNCTION @extschema@.idempotency_comparison_work(container jsonb) RETURNS int8
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
@@ -128,8 +145,18 @@ BEGIN
                                                 ELSE (SELECT count(*) FROM jsonb_object_keys(container)) END;
 END $$;
 
--- The first paths at which two values differ, in the extension's order. Each level compares everything below it again,
--- so the search has a limit on its work. Beyond that, it reports an array or object instead of the paths inside it.
+-- Lists the first paths at which two JSON values differ, for the error about a key that was reused with a different
+-- request. The paths look like '/items/0/price' or '/note (missing)', start with root, and are in the extension's
+-- order.
+--
+-- The search is depth-first, and keeps a stack of pairs of unequal values. For each pair that it pops:
+--
+-- 1. Unless both are objects or both are arrays, report the pair's path.
+-- 2. Otherwise join their children by key or index, and keep those that differ.
+-- 3. Report a child that only one side has as missing or added, and push the other children.
+--
+-- Each level compares everything below it again, so the search has a limit on its work. Beyond that, it reports an
+-- array or object instead of the paths inside it.
 CREATE FUNCTION @extschema@.idempotency_differences(stored jsonb, given jsonb, root text DEFAULT '') RETURNS text[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -154,6 +181,8 @@ BEGIN
         ELSE
             nested_paths := '{}'; nested_olds := '{}'; nested_news := '{}';
             FOR r IN
+                -- o and g are the children of the stored and of the given value, with an element's index as its key. b
+                -- has the children that differ, ranked by index or key.
                 WITH o AS (SELECT key, value FROM jsonb_each(CASE WHEN is_object THEN old END)
                            UNION ALL
                            SELECT (i - 1)::text, value

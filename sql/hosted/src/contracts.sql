@@ -9,8 +9,9 @@ RETURN '{"save_refusals": false, "refusal_sqlstates": ["P0001"], "transient_stat
          "ignored_paths": [], "default_values": {}, "keep_request": "whole", "redacted_request_paths": [],
          "keep_response": "whole", "redacted_response_paths": [], "reconcile": true}'::jsonb;
 
--- Rejects a contract that uses a setting that this edition lacks. The supported settings are listed, so that a setting
--- added to the extension is rejected until it is implemented here.
+-- The trigger that rejects a contract with a setting that this edition lacks, unless that setting is NULL or has its
+-- default value. It lists the supported settings, so that one added to the extension is rejected until it is
+-- implemented here.
 CREATE FUNCTION @extschema@.idempotency_require_supported() RETURNS trigger
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
@@ -37,10 +38,12 @@ CREATE TRIGGER idempotency_contract_supported
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_require_supported();
 ALTER TABLE @extschema@.operation_contract ENABLE ALWAYS TRIGGER idempotency_contract_supported;
 
--- Adds a duration to a time. The duration is converted to seconds, so that the result depends neither on the date nor
--- on the time zone. Returns NULL if the duration is too large or not positive, because such a retention never ends.
--- The limit of 9.2e12 seconds, about 290,000 years, keeps the result within the range of timestamptz. The duration is
--- clamped between 0 and that limit, and either end then becomes NULL.
+-- Adds a retention to a time, to compute when a record expires. Returns NULL, for never, if the duration is not
+-- positive or too large. The duration is converted to seconds, so that the result depends neither on the date nor on
+-- the time zone.
+--
+-- The limit of 9.2e12 seconds, about 290,000 years, keeps the result within the range of timestamptz. float8smaller()
+-- and float8larger() clamp the duration between 0 and that limit, and each NULLIF turns one end into NULL.
 CREATE FUNCTION @extschema@.idempotency_after(start timestamptz, duration interval) RETURNS timestamptz
 LANGUAGE sql STABLE
 RETURN start + make_interval(secs => NULLIF(NULLIF(

@@ -1,8 +1,9 @@
 -- run_once() and run_sql_once(). An effect runs with the caller's privileges and search_path, so the functions that
 -- enclose it have no SET clause and qualify every name.
 
--- Reserves the key for idempotency_run(), or returns the stored outcome. Only this step and idempotency_end_effect()
--- run as the owner, so that the effect between them has the caller's privileges.
+-- The first step of run_once() and run_sql_once(): acquires the key, or returns the stored outcome. It also returns the
+-- contract, which the caller may not read itself. Only this step and idempotency_end_effect() run as the owner, so that
+-- the effect between them has the caller's privileges.
 CREATE FUNCTION @extschema@.idempotency_begin_effect(
     scope text, operation text, request_key text, request jsonb, http_status int4, wait_timeout interval,
     OUT outcome @extschema@.idempotency_outcome, OUT contract @extschema@.operation_contract
@@ -15,6 +16,7 @@ BEGIN
     END IF;
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     IF request_key IS NULL AND NOT contract.key_required THEN
+        -- The contract allows a call without a key, whose effect runs without a record.
         PERFORM idempotency_check_scope('scope', scope), idempotency_require('request', request),
                 idempotency_check_first_call(operation, NULL, request, contract);
         outcome := idempotency_result('acquired', false, NULL);
@@ -24,7 +26,8 @@ BEGIN
     END IF;
 END $$;
 
--- Shortens the message, detail and hint of a refusal to max_bytes in total.
+-- Shortens texts, the message, detail and hint of a refusal, to about max_bytes in total. Each text may use the bytes
+-- that the earlier ones have left. A text that is too long is cut between two characters, and ends with a mark.
 CREATE FUNCTION @extschema@.idempotency_truncate(texts text[], max_bytes int4) RETURNS text[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
@@ -36,7 +39,8 @@ BEGIN
         bytes := convert_to(COALESCE(texts[n], ''), 'UTF8');
         IF length(bytes) > GREATEST(max_bytes, length(mark)) THEN
             kept := GREATEST(max_bytes - length(mark), 0);
-            -- Move back to the first byte of a UTF-8 character.
+            -- Move back to the first byte of a UTF-8 character. The other bytes start with the bits 10, which the mask
+            -- 192 (11000000) turns into 128.
             WHILE get_byte(bytes, kept) & 192 = 128 LOOP
                 kept := kept - 1;
             END LOOP;
@@ -47,8 +51,14 @@ BEGIN
     RETURN texts;
 END $$;
 
--- Stores the response of an effect, or its refusal (a SQLSTATE with message, detail and hint). For a transient status
--- it frees the key instead. The contract is the one under which the effect began.
+-- The last step of run_once() and run_sql_once(): stores the result of the effect, and returns the outcome. The result
+-- is either a response, or a refusal with its SQLSTATE in code and its message, detail and hint in texts. contract is
+-- the one under which the effect began. request_key is NULL for a call without a key, which has no record.
+--
+-- 1. Determine the HTTP status, which a refusal's SQLSTATE or a response's member $http_status can set.
+-- 2. Check the status and the response.
+-- 3. Store the result in the pending record. For a transient status, delete the record instead, which frees the key.
+-- 4. Remove the key from the list of running effects.
 CREATE FUNCTION @extschema@.idempotency_end_effect(
     scope text, operation text, request_key text, contract @extschema@.operation_contract, response jsonb,
     http_status int4, code text DEFAULT NULL, texts text[] DEFAULT NULL
@@ -65,12 +75,13 @@ BEGIN
     IF code IS NOT NULL THEN
         state := 'refused';
         code := left(code, 5);
-        -- A SQLSTATE such as PT402 names the refusal's HTTP status.
+        -- A SQLSTATE such as PT402 names the refusal's HTTP status. Any other refusal gets 422.
         http_status := COALESCE(substring(code COLLATE "C" FROM '^PT([1-5][0-9][0-9])$')::int4, 422);
         texts := array_replace(texts, '', NULL);
         stored := idempotency_truncate(texts,
             GREATEST(LEAST(contract.max_response_bytes, @max_refusal_bytes@), @min_refusal_bytes@));
     ELSIF response -> '$http_status' IS NOT NULL THEN
+        -- The member must be a whole number that fits in an int4.
         IF NOT response @? 'strict $."$http_status" ? (@.type() == "number" && @ == @.floor() && @.abs() <= 2147483647)'
         THEN
             PERFORM idempotency_error('status_not_integer');
@@ -82,6 +93,8 @@ BEGIN
         PERFORM idempotency_check_status(http_status),
                 idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
+    -- Any role with access use can call this function directly, so both statements change only a pending record that
+    -- this transaction wrote. The conditions on token and provider_key exclude a running attempt.
     IF http_status = ANY (contract.transient_statuses) THEN
         state := 'released';
         DELETE FROM idempotency_record AS i
@@ -110,18 +123,22 @@ BEGIN
                               texts[1], texts[2], texts[3]);
 END $$;
 
--- The qualified name of an effect, or NULL if an overload with default arguments makes a call by name ambiguous.
+-- Checks that the effect of run_once() is a function from jsonb to jsonb, and returns its qualified name. Returns NULL
+-- if an overload with default arguments makes a call by that name ambiguous.
 CREATE FUNCTION @extschema@.idempotency_effect_name(effect regprocedure) RETURNS text
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
     name pg_catalog.text;
 BEGIN
+    -- prokind 'f' excludes procedures, aggregates and window functions.
     SELECT format('%s.%I', p.pronamespace::regnamespace, p.proname) INTO name FROM pg_proc AS p
      WHERE p.oid = effect AND p.prokind = 'f' AND NOT p.proretset AND p.prorettype = 'jsonb'::regtype
        AND p.pronargs = 1 AND p.proargtypes[0] = 'jsonb'::regtype;
     IF to_regproc(name) IS NOT NULL THEN
+        -- No other function has this name.
         RETURN name;
     ELSIF FOUND THEN
+        -- The name is overloaded. Look for another function that can be called with one jsonb argument.
         PERFORM FROM pg_proc AS p JOIN pg_proc AS o USING (proname, pronamespace)
           WHERE p.oid = effect AND o.oid <> p.oid AND o.proargtypes[0] = p.proargtypes[0]
             AND o.pronargs - o.pronargdefaults <= 1;
@@ -132,7 +149,9 @@ BEGIN
     PERFORM idempotency_error('no_effect');
 END $$;
 
--- Calls the effect of run_once(), by name if that is unambiguous.
+-- Calls the effect of run_once() with the request. Normally it calls the function by name. If that name is ambiguous,
+-- it creates a temporary operator for the function, applies the operator, and drops it. An operator is the only means
+-- by which SQL can call a function by its exact signature.
 CREATE FUNCTION @extschema@.idempotency_call_function(effect regprocedure, request jsonb, OUT response jsonb)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -142,8 +161,8 @@ BEGIN
         EXECUTE pg_catalog.concat('SELECT ', name, '($1)') INTO response USING request;
         RETURN;
     END IF;
-    -- SQL can call a function by its exact signature only through an operator. Its name is random, since effects can be
-    -- nested.
+    -- Effects can be nested, so the operator has a random name. translate() turns the digits 0 to 7 of a UUID into
+    -- operator characters, and removes the rest.
     name := pg_catalog.concat('pg_temp.',
         pg_catalog.translate(pg_catalog.gen_random_uuid()::pg_catalog.text, '01234567-89abcdef', '~!@#^&|<'), '##');
     EXECUTE pg_catalog.format('CREATE OPERATOR %s (FUNCTION = %s, RIGHTARG = pg_catalog.jsonb)', name,
@@ -152,8 +171,13 @@ BEGIN
     EXECUTE pg_catalog.format('DROP OPERATOR %s (NONE, pg_catalog.jsonb)', name);
 END $$;
 
--- Checks a command that cannot be opened as a cursor, given the server's message about it. The message is translated,
--- but it either contains the command tag or equals the message for any other list of statements.
+-- Called when the command of run_sql_once() cannot be opened as a cursor, with the server's message as problem. Returns
+-- if the command is merely a statement without a result. Raises an error if it is a list of statements, controls the
+-- transaction, or is a COPY from or to the client.
+--
+-- All these cases have the same SQLSTATE, and the message may be translated. To recognize a list, the function provokes
+-- the error for a known list, and compares the two messages. Any other message contains the command tag, such as
+-- COMMIT, which is not translated.
 CREATE FUNCTION @extschema@.idempotency_check_command(command text, problem text) RETURNS void
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
@@ -173,7 +197,13 @@ EXCEPTION WHEN invalid_cursor_definition THEN
     END IF;
 END $$;
 
--- Executes the statement of run_sql_once() with the request as $1. Returns the first column of its last row, or NULL.
+-- Executes the statement of run_sql_once() with the request as $1. Returns the first column of its last row, or NULL if
+-- it has no row or that column is void.
+--
+-- 1. Open the statement as a cursor. A statement without a result cannot be opened, and is executed directly.
+-- 2. Fetch all rows, and keep the last.
+-- 3. Extract that row's first column. Its name is unknown, so the row is printed as JSON, after checking that it can
+--    be.
 CREATE FUNCTION @extschema@.idempotency_call_command(command text, request jsonb, OUT response jsonb)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -200,13 +230,14 @@ BEGIN
     IF has_row IS NULL THEN
         RETURN;
     END IF;
-    -- If the row cannot be printed as JSON, return all of it, so that the response check rejects it.
+    -- If the row has NaN, an infinity or too many digits, return all of it, so that the response check rejects it.
     response := pg_catalog.to_jsonb(last);
     IF response OPERATOR(pg_catalog.@?) @extschema@.idempotency_large_numbers() THEN
         IF NOT @extschema@.idempotency_is_finite(response) THEN
             RETURN;
         END IF;
     END IF;
+    -- Up to 16 kB, a value cannot have that many digits; see idempotency_is_small().
     IF pg_catalog.pg_column_size(response) OPERATOR(pg_catalog.>) 16384 THEN
         IF @extschema@.idempotency_digits(response) OPERATOR(pg_catalog.>) @max_body_bytes@ THEN
             RETURN;
@@ -223,14 +254,19 @@ BEGIN
     END IF;
 END $$;
 
+-- Runs an effect, which is either the function of run_once() or the command of run_sql_once(), and returns its
+-- response. An SQL NULL becomes a JSON null, so the result is never NULL.
 CREATE FUNCTION @extschema@.idempotency_call(effect regprocedure, command text, request jsonb) RETURNS jsonb
 LANGUAGE sql
 RETURN COALESCE(CASE WHEN command IS NULL THEN @extschema@.idempotency_call_function(effect, request)
                      ELSE @extschema@.idempotency_call_command(command, request) END, 'null');
 
--- Whether an effect's error is a business refusal that the contract stores. Errors about an invalid effect or command
--- are never stored. Neither are the server failures of classes 72 and F0, which a contract may list so that old dumps
--- can be restored.
+-- Whether an error that an effect has raised is a business refusal to store. code is the error's SQLSTATE, and reason
+-- its constraint name. The contract must have save_refusals and list the SQLSTATE, which by default is only P0001.
+--
+-- Two kinds of error are never stored. Classes 72 (snapshot failure) and F0 (configuration file error) are server
+-- failures, which a contract may list only so that old dumps can be restored. This edition's errors about an invalid
+-- argument effect or command are mistakes in the program.
 CREATE FUNCTION @extschema@.idempotency_is_refusal(
     contract @extschema@.operation_contract, code text, reason text, message text
 ) RETURNS bool
@@ -239,8 +275,15 @@ RETURN (contract).save_refusals IS TRUE AND code COLLATE "C" = ANY (COALESCE((co
    AND left(code, 2) NOT IN ('72', 'F0')
    AND NOT (reason = 'idempotency_invalid_argument' AND message COLLATE "C" ~ '^(effect|command) ');
 
--- Implements run_once(), which passes effect, and run_sql_once(), which passes command. The private SQLSTATE IDM01 only
--- serves to roll back the subtransaction.
+-- Implements run_once(), which passes effect, and run_sql_once(), which passes command. It runs as the caller.
+--
+-- 1. Acquire the key, or return the stored outcome.
+-- 2. Run the effect.
+-- 3. Store its response.
+--
+-- If the contract stores refusals or has transient statuses, steps 2 and 3 run in a subtransaction. After a refusal or
+-- a transient status, that subtransaction is rolled back to undo the effect's writes, and step 3 runs outside it to
+-- store the refusal or free the key. Any other error passes through.
 CREATE FUNCTION @extschema@.idempotency_run(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, command text, http_status int4,
     wait_timeout interval
@@ -267,12 +310,14 @@ BEGIN
         outcome := @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response,
                                                       http_status);
         IF outcome.state OPERATOR(pg_catalog.=) 'released' THEN
+            -- The status is transient. This private SQLSTATE only serves to roll back the subtransaction.
             RAISE SQLSTATE 'IDM01';
         END IF;
         RETURN outcome;
     EXCEPTION WHEN OTHERS OR assert_failure THEN
         GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME, detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
         IF outcome.state OPERATOR(pg_catalog.=) 'released' THEN
+            -- The rollback has also restored the pending record, so delete it again.
             RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response,
                                                       http_status);
         -- response is NULL only if the effect itself raised the error, since idempotency_call() never returns NULL.

@@ -1,6 +1,10 @@
 -- Granting and revoking access levels; see access.sql.
 
--- Lists the objects that each access level may use, and the privilege on each. The generator reads these lists too.
+-- Lists what each access level may use, with one row for each level and object. object has the syntax of DROP, such as
+-- 'VIEW idempotency_keys', and privilege is the text for GRANT, such as 'SELECT ON idempotency_keys'.
+--
+-- Each row of VALUES pairs some levels with the names of routines and views. The query joins those names with the
+-- installed objects, so a name covers all its overloads. The generator reads these lists too.
 --
 -- PL/pgSQL resolves the types of variables once per session, and a role that may execute a function can make that
 -- happen under its own search_path. A function that is listed here and can run as the owner must therefore
@@ -39,15 +43,18 @@ LANGUAGE sql STABLE AS $$
     SELECT unnest(l.levels), o, CASE WHEN starts_with(o, 'VIEW ') THEN 'SELECT ON ' || substr(o, 6)
                                      ELSE 'EXECUTE ON ' || o END
       FROM level AS l JOIN unnest(idempotency_sql_objects()) AS o
+        -- The object's name is between its kind and its argument list.
         ON split_part(split_part(o, ' ', 2), '(', 1) = ANY (l.names)
 $$;
 
+-- A grantee of an access control list as GRANT and REVOKE name it. The OID 0 stands for PUBLIC.
 CREATE FUNCTION @extschema@.idempotency_grantee(role oid) RETURNS text
 LANGUAGE sql STABLE
 RETURN CASE role WHEN 0 THEN 'PUBLIC' ELSE role::regrole::text END;
 
--- Revokes the privileges that PUBLIC and the grantees of ALTER DEFAULT PRIVILEGES get on new objects. Called by the
--- installer.
+-- Revokes the privileges that new objects get automatically: those of PUBLIC, and those of the roles that the current
+-- user has named in ALTER DEFAULT PRIVILEGES. The installer passes the objects that it has created, such as 'VIEW
+-- idempotency_keys'. REVOKE calls a view a TABLE.
 CREATE FUNCTION @extschema@.idempotency_revoke_defaults(objects text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT @extschema@.idempotency_execute(array_agg(format('REVOKE ALL ON %s FROM %s',
@@ -59,21 +66,26 @@ LANGUAGE sql AS $$
      WHERE o ~ '^(FUNCTION|PROCEDURE|TABLE|VIEW) '
 $$;
 
--- Grants each new witness (see access.sql) to the holders of its marker, so that they keep their access level. The
--- marker may have been recreated, so they must also hold the level's other installed objects. Called by the installer.
+-- A role that default privileges name holds an access level only if it may execute both the level's marker,
+-- idempotency_access_LEVEL(), and its witness, idempotency_attempt_for_LEVEL(); see access.sql. When the installer
+-- creates a witness, the level's roles must therefore get it, or they could lose their access.
+--
+-- objects lists what the installer has created. This function grants each witness among them to the marker's grantees.
 CREATE FUNCTION @extschema@.idempotency_grant_witnesses(objects text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT idempotency_execute(array_agg(format('GRANT EXECUTE ON %s TO %s', o, idempotency_grantee(a.grantee))))
       FROM unnest(objects) AS o, substring(o FROM '^FUNCTION idempotency_attempt_for_([a-z]+)') AS level,
            pg_proc AS p, aclexplode(p.proacl) AS a
      WHERE p.oid = to_regproc('idempotency_access_' || level)
+       -- A privilege on a recreated marker may come from default privileges. So the grantee must also hold all of the
+       -- level's objects that are not new.
        AND NOT EXISTS (SELECT FROM idempotency_privilege() AS l JOIN idempotency_sql_acls() AS s USING (object)
                         WHERE l.access = level AND l.object <> ALL (objects)
                           AND a.grantee NOT IN (SELECT h.grantee FROM aclexplode(s.acl) AS h))
 $$;
 
--- Lists the stray privileges (see access.sql) on the routines and views. Default privileges on tables can also let a
--- reader write through a view.
+-- Lists the privileges on the edition's routines and views that give no access, because they may not come from
+-- grant_idempotency(); see idempotency_is_stray(). target and privilege are in the syntax of REVOKE.
 CREATE FUNCTION @extschema@.idempotency_stray_privileges(OUT grantee oid, OUT target text, OUT privilege text)
 RETURNS SETOF record
 LANGUAGE sql STABLE SET jit = off AS $$
@@ -83,6 +95,8 @@ LANGUAGE sql STABLE SET jit = off AS $$
          UNION SELECT a.grantee FROM pg_default_acl AS d, aclexplode(d.defaclacl) AS a
          UNION SELECT a.grantee FROM pg_proc AS p, aclexplode(p.proacl) AS a WHERE p.oid = idempotency_sentinel()
     ), held AS MATERIALIZED (
+        -- Their privileges, each with the access levels that give it. No level gives a privilege to write through a
+        -- view, which default privileges on tables can add. kind is the object's code in pg_default_acl.
         SELECT a.grantee, o.target, a.privilege_type,
                CASE WHEN a.privilege_type IN ('EXECUTE', 'SELECT') THEN l.levels END AS levels,
                CASE WHEN starts_with(o.object, 'VIEW ') THEN 'r' ELSE 'f' END::"char" AS kind
@@ -93,11 +107,16 @@ LANGUAGE sql STABLE SET jit = off AS $$
          WHERE NOT starts_with(o.object, 'TABLE ') AND a.grantee <> o.owner
            AND a.grantee = ANY (ARRAY(TABLE suspect))
     )
+    -- Group the privileges so that the check runs once for each group, and then expand the stray groups again.
     SELECT h.grantee, unnest(array_agg(h.target)), unnest(array_agg(h.privilege_type))
       FROM held AS h GROUP BY h.grantee, h.levels, h.kind
     HAVING (SELECT idempotency_is_stray(h.grantee, h.levels, h.kind))
 $$;
 
+-- Revokes the stray privileges (see access.sql) on the routines and views, and warns about the roles that have lost
+-- them: once for wholesale privileges, and once for default privileges. Called by the installer, grant_idempotency()
+-- and idempotency_sync_grants().
+--
 -- Privileges on the tables remain, because backups and the application's use of account need them.
 CREATE FUNCTION @extschema@.idempotency_revoke_stray() RETURNS void
 LANGUAGE plpgsql AS $$
@@ -124,9 +143,11 @@ BEGIN
     END IF;
 END $$;
 
--- Grants each grantee the privileges of its access levels. Each element of skipped is an access level and an object,
--- separated by a space, whose privilege is not granted. A privilege that the snapshot shows is not granted again,
--- because it may have been revoked since.
+-- Grants each role that holds an access level the privileges of that level that it lacks, as after an update that has
+-- added functions.
+--
+-- skipped lists privileges to leave alone, each as a level and an object, such as 'read VIEW idempotency_keys'. The
+-- installer passes those of the previous version, so that an update does not restore a privilege that was revoked.
 CREATE FUNCTION @extschema@.idempotency_complete_grants(skipped text[]) RETURNS void
 LANGUAGE sql SET jit = off AS $$
     -- Each command rewrites the object's whole access control list, so it names all the roles.
@@ -134,18 +155,22 @@ LANGUAGE sql SET jit = off AS $$
         SELECT format('GRANT %s TO %s', p.privilege, string_agg(DISTINCT g.role::text, ', '))
           FROM idempotency_grant AS g JOIN idempotency_privilege() AS p USING (access)
          WHERE p.access || ' ' || p.object <> ALL (skipped)
+           -- A privilege that the snapshot shows is not granted again, because it may have been revoked since.
            AND (g.role::oid, p.object) NOT IN (
                SELECT a.grantee, o.object FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a
                 WHERE a.grantor = o.owner AND a.privilege_type IN ('EXECUTE', 'SELECT'))
          GROUP BY p.privilege))
 $$;
 
+-- Repairs the privileges: revokes the stray ones, and gives each role all the privileges of its access levels.
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void
 LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 BEGIN
-    -- As in the extension, a superuser needs no SET ROLE.
+    -- Raise the error only for a caller without the owner's privileges. As in the extension, a superuser needs no SET
+    -- ROLE.
     PERFORM @extschema@.idempotency_require_owner()
        FROM pg_class AS c WHERE c.oid = 'operation_contract'::regclass AND NOT pg_has_role(c.relowner, 'USAGE');
+    -- Wait for concurrent grants; see idempotency_begin_grant().
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
     PERFORM idempotency_revoke_stray();
     PERFORM idempotency_complete_grants('{}');
@@ -172,16 +197,19 @@ BEGIN
     LOCK TABLE operation_contract IN SHARE UPDATE EXCLUSIVE MODE;
 END $$;
 
--- Whether the schema contains only this edition's objects. Replaces the extension's function, which lists its members.
+-- Whether the schema contains only this edition's objects, in which case grant_idempotency() may grant USAGE on it.
+-- Replaces the extension's function, which lists its members. Objects are compared by their catalog and OID.
 CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
     SELECT NOT EXISTS (
+        -- Everything in the schema of operation_contract.
         SELECT d.classid, d.objid
           FROM pg_class AS c
           JOIN pg_depend AS d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = c.relnamespace
          WHERE c.oid = 'operation_contract'::regclass
            AND (pg_identify_object(d.classid, d.objid, 0)).schema = c.relnamespace::regnamespace::text
         EXCEPT
+        -- The edition's objects, which are recorded as a kind and a name, such as 'TABLE account'.
         SELECT CASE WHEN kind = 'TYPE' THEN 'pg_type' WHEN kind IN ('TABLE', 'VIEW') THEN 'pg_class'
                     ELSE 'pg_proc' END::regclass,
                CASE WHEN kind = 'TYPE' THEN to_regtype(name)::oid
@@ -191,7 +219,8 @@ LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
                substr(o, strpos(o, ' ') + 1) AS name)
 $$;
 
--- A SECURITY DEFINER function cannot identify its caller, so grants cannot be limited to scopes.
+-- Gives a role an access level, by granting it the level's routines and views, and USAGE on a dedicated schema. The
+-- grant must cover all scopes, because a SECURITY DEFINER function cannot identify its caller to check a scope.
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole, access text, scopes text[] DEFAULT NULL, scope_setting text DEFAULT NULL
 ) RETURNS void
@@ -210,10 +239,13 @@ BEGIN
     PERFORM @extschema@.idempotency_grant_usage(role);
 END $$;
 
+-- Takes an access level from a role, or all levels if access is NULL. Levels share some objects, so the role keeps the
+-- privileges that its other levels need. Nothing is revoked from the owner of the tables.
 CREATE FUNCTION @extschema@.revoke_idempotency(role regrole, access text DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 #variable_conflict use_variable
 BEGIN
+    -- NULL is valid here, so the check gets a valid level in its place.
     PERFORM idempotency_begin_grant(role, COALESCE(access, 'use'));
     PERFORM idempotency_execute(array_agg(format('REVOKE %s FROM %s', r.privilege, role)))
        FROM (SELECT p.privilege FROM idempotency_privilege() AS p WHERE access IS NULL OR p.access = access

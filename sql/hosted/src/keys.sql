@@ -14,8 +14,9 @@ LANGUAGE sql STABLE
 RETURN date_part('epoch',
                  (setting || CASE WHEN ltrim(setting, ' +-.0123456789') = '' THEN ' ms' ELSE '' END)::interval) * 1000;
 
--- Converts wait_timeout to milliseconds, or the setting idempotency.wait_timeout if the argument is NULL. Returns NULL
--- for no timeout.
+-- The part of idempotency_bound() that is not inlined. Converts wait_timeout to milliseconds, or the setting
+-- idempotency.wait_timeout if the argument is NULL. Returns NULL, for no timeout, if the setting is negative or the
+-- value exceeds 2147483647, the largest lock_timeout.
 CREATE FUNCTION @extschema@.idempotency_parse_bound(wait_timeout interval) RETURNS int4
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -32,17 +33,22 @@ BEGIN
     RETURN CASE WHEN milliseconds BETWEEN 0 AND 2147483647 THEN GREATEST(milliseconds::int4, 1) END;
 END $$;
 
--- The longest wait for a key in milliseconds, or NULL for no limit. It is taken from the call's argument, or else the
--- contract, or else idempotency.wait_timeout. Routes pass 0, which needs no PL/pgSQL call.
+-- The longest wait for a key in milliseconds, or NULL for no limit. It is taken from the call's argument, or else from
+-- the contract's setting (configured), or else from idempotency.wait_timeout.
+--
+-- Routes pass 0, so that case needs no PL/pgSQL call. It becomes 1 ms, because a lock_timeout of 0 means no limit.
 CREATE FUNCTION @extschema@.idempotency_bound(argument interval, configured interval) RETURNS int4
 LANGUAGE sql
 RETURN CASE WHEN date_part('epoch', argument) = 0 THEN 1
             WHEN COALESCE(argument, configured) IS NOT NULL OR current_setting('idempotency.wait_timeout', true) <> ''
             THEN @extschema@.idempotency_parse_bound(COALESCE(argument, configured)) END;
 
--- Sets lock_timeout to bound milliseconds, unless the caller's lock_timeout is shorter. Returns whether bound applies.
--- The calling function must have a SET clause for lock_timeout, which restores the caller's value.
--- set_config() never returns NULL, so each RETURN both sets the value and yields a constant, which saves a statement.
+-- Limits the lock waits that follow to bound milliseconds, by setting lock_timeout, and returns true. If bound is NULL,
+-- or the caller's lock_timeout (caller_timeout, where '0' means none) is at least as strict, it applies the caller's
+-- value instead, and returns false. The result thus says whether a timeout is due to bound.
+--
+-- The calling function must have a SET clause for lock_timeout, which restores the caller's value. set_config() never
+-- returns NULL, so each RETURN both sets the value and yields a constant, which saves a statement.
 CREATE FUNCTION @extschema@.idempotency_limit_wait(bound int4, caller_timeout text) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -54,27 +60,37 @@ BEGIN
     RETURN set_config('lock_timeout', bound::text, true) IS NOT NULL;
 END $$;
 
--- Handles a lock timeout during an insert, and raises "in progress" if the insert was waiting for the key. In any
--- language, only that wait adds an error context line with both a row position and the table's name. Other waits, as
--- for the account or for extending the table, must not end the call, so this returns the timeout for another try. The
--- timeout doubles, so that deadlock detection and the caller's lock_timeout apply eventually. Returns NULL if the error
--- was not a timeout, as with NOWAIT in a trigger.
+-- Decides what follows when an insert into table_name fails with lock_not_available. context is the error's context,
+-- bound is the timeout that applied in milliseconds, and started_at is the time of the first try.
+--
+-- - If the insert was waiting for the key, raises "in progress". In any language, only that wait adds a context line
+--   with both a row position and the table's name.
+-- - Other waits, as for the account or for extending the table, must not end the call, so it returns the timeout for
+--   another try. The timeout doubles, so that deadlock detection and the caller's lock_timeout apply eventually.
+-- - If the error came too early to be a timeout, as with NOWAIT in a trigger, returns NULL.
 CREATE FUNCTION @extschema@.idempotency_next_bound(bound int4, started_at timestamptz, context text, table_name text)
 RETURNS int4
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- The lines after the insert, or after its function, quote the caller's statements.
+    -- Remove the lines from the insert or its function onward, which quote the caller's statements.
     context := regexp_replace(context COLLATE "C", '(INSERT INTO|idempotency_insert).*', '');
     IF EXISTS (SELECT FROM string_to_table(context COLLATE "C", E'\n') AS line
                 -- The pattern matches a row position, such as (0,1).
                 WHERE line ~ '[0-9], ?[0-9]' AND strpos(line, table_name) > 0) THEN
         PERFORM idempotency_error('in_progress');
     END IF;
+    -- LEAST keeps the doubled value within an int4.
     RETURN CASE WHEN clock_timestamp() - started_at >= bound * interval '1 ms' THEN LEAST(bound, 1000000000) * 2 END;
 END $$;
 
--- Inserts the record of a key into the table of its operation. Returns its creation time, or NULL if the key exists.
--- The argument extra is the response of a debit, or the comparison column of an accepted message.
+-- Inserts the record of a key into the table of its operation. Returns its creation time, or NULL if the key exists. If
+-- another transaction is inserting the same key, the insert waits for it, for up to bound milliseconds unless that is
+-- NULL. The other arguments depend on the operation:
+--
+--   user-defined   idempotency_record   an attempt passes lease_until, token and provider_key, and starts at run 1
+--   accept:v1      accepted_message     extra is the column comparison
+--   debit:v1       request_result       account_id replaces scope, and extra is the response
+--   consume:v1     processed_message    account_id and amount describe the credit
 CREATE FUNCTION @extschema@.idempotency_insert(
     bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb DEFAULT NULL,
     account_id int8 DEFAULT NULL, amount int8 DEFAULT NULL, lease_until timestamptz DEFAULT NULL,
@@ -84,6 +100,7 @@ LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 BEGIN
     IF bound IS NOT NULL THEN
+        -- That function sets the timeout, and calls this one again without a bound.
         created_at := idempotency_insert_within(current_setting('lock_timeout'), bound, scope, operation, request_key,
                                                 request, extra, account_id, amount, lease_until, token, provider_key);
     ELSIF NOT idempotency_is_built_in(operation) THEN
@@ -108,8 +125,12 @@ BEGIN
     END IF;
 END $$;
 
--- Runs idempotency_insert() with a timeout. It is a separate function, so that a call without a timeout needs neither
--- the SET clause nor a subtransaction.
+-- Runs idempotency_insert() with a lock timeout of bound milliseconds. After a timeout, idempotency_next_bound() raises
+-- "in progress" if the wait was for the key, and otherwise gives a longer timeout for another try. If the caller's
+-- lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error passes through.
+--
+-- The SET clause restores the caller's lock_timeout on return. This is a separate function, so that a call without a
+-- timeout needs neither that clause nor a subtransaction.
 CREATE FUNCTION @extschema@.idempotency_insert_within(
     caller_timeout text, bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb,
     account_id int8, amount int8, lease_until timestamptz, token uuid, provider_key text
@@ -137,8 +158,11 @@ BEGIN
     END LOOP;
 END $$;
 
--- Waits for a transaction that is inserting a key, by inserting the same key and rolling back. Above READ COMMITTED,
--- raises 40001 if the key has a record that the snapshot cannot see.
+-- Waits for up to bound milliseconds for a transaction that is inserting a key, by inserting the same key and rolling
+-- back. Above READ COMMITTED, raises 40001 if the key has a record that the snapshot cannot see.
+--
+-- The private SQLSTATE IDM01 only serves to roll back the block. A foreign key violation is ignored, because the probe
+-- for a credit names an account that need not exist.
 CREATE FUNCTION @extschema@.idempotency_probe(
     bound int4, scope text, operation text, request_key text, account_id int8 DEFAULT NULL
 ) RETURNS void

@@ -2,9 +2,13 @@
 --
 -- fast_paths.sql explains the assignments to "unused".
 
--- Classifies a redelivery as duplicate, mismatch, abandoned or gone. comparison is NULL for an ordinary record, and a
--- JSON null for an abandoned ID or a tombstone. It has "nothing" if forget_request() has erased the message, which is
--- then not compared.
+-- Classifies a message whose ID already has a record as duplicate, mismatch, abandoned or gone. stored and comparison
+-- are the record's columns message and comparison. The latter says what kind of record it is:
+--
+-- - SQL NULL is an ordinary record, whose message is compared with the new one.
+-- - A JSON null is an abandoned ID or a tombstone.
+-- - "nothing" means that forget_request() has erased the message, which is then not compared.
+-- - Any other value has comparison options that only the extension supports.
 CREATE FUNCTION @extschema@.idempotency_redelivery(stored jsonb, comparison jsonb, message jsonb) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM message THEN 'mismatch' ELSE 'duplicate' END
@@ -12,6 +16,12 @@ RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM messa
             WHEN comparison = '{"version": 1, "nothing": true}' THEN 'duplicate'
             ELSE @extschema@.idempotency_error('unsupported_record') END;
 
+-- Returns true for the first delivery of a message, which the caller then applies, and false for a redelivery.
+--
+-- 1. Check the arguments.
+-- 2. If the ID has a record, return false, or raise an error if the message differs or the ID is abandoned or gone.
+-- 3. Check the message's size, insert the record, and return true. If a concurrent call has inserted the ID first,
+--    return to step 2, which reads its record with a new snapshot.
 CREATE FUNCTION @extschema@.accept_message(
     subscriber text, message_id text, message jsonb DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
@@ -25,6 +35,7 @@ DECLARE
     max_bytes integer;
 BEGIN
     IF NOT (idempotency_is_scope(subscriber) AND idempotency_is_name(message_id)) OR wait_timeout < '0' THEN
+        -- One of these calls raises the error. idempotency_bound() does so for a negative timeout.
         PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_name('message_id', message_id),
                 idempotency_bound(wait_timeout, NULL);
     END IF;
@@ -37,6 +48,7 @@ BEGIN
                 RETURN false;
             END IF;
             PERFORM idempotency_key_error(subscriber, 'accept:v1', message_id, verdict,
+                -- For a mismatch, the paths that differ.
                 CASE WHEN verdict <> 'mismatch' THEN NULL
                      WHEN stored IS NULL OR message IS NULL THEN '{/message}'
                      ELSE idempotency_mismatch_paths(stored, message) END);
@@ -70,7 +82,10 @@ BEGIN
     SELECT ARRAY(TABLE new) INTO inserted;
 END $$;
 
--- Runs idempotency_insert_messages() with a timeout of bound milliseconds, like idempotency_insert_within().
+-- Runs idempotency_insert_messages() with a lock timeout of bound milliseconds. After a timeout,
+-- idempotency_next_bound() raises "in progress" if the wait was for a message ID, and otherwise gives a longer timeout
+-- for another try. If the caller's lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error
+-- passes through. The SET clause restores that setting on return.
 CREATE FUNCTION @extschema@.idempotency_insert_messages_within(
     caller_timeout text, bound int4, subscriber text, message_ids text[], messages jsonb[]
 ) RETURNS text[]
@@ -95,6 +110,13 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Accepts a batch of messages, and returns a verdict for each, in their order. An invalid ID or message gets the
+-- verdict failed instead of raising an error. After the arguments are checked, each round of the loop has these steps:
+--
+-- 1. One query looks up all IDs, gives each message its verdict, and collects the new messages.
+-- 2. Insert the new messages.
+-- 3. If all of them were inserted, the verdicts are final. Otherwise a concurrent call has inserted some first, so
+--    start another round, which compares those messages with their records.
 CREATE FUNCTION @extschema@.accept_messages(
     subscriber text, message_ids text[], messages jsonb[] DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS SETOF @extschema@.idempotency_acceptance
@@ -108,6 +130,7 @@ DECLARE
     new_ids pg_catalog.text[];
     new_messages pg_catalog.jsonb[];
     inserted pg_catalog.text[];
+    -- The IDs that this call has inserted in any round. A later round finds their records, but they are not duplicates.
     accepted pg_catalog.text[];
     unused pg_catalog.text := idempotency_use_lz4();
 BEGIN
@@ -120,7 +143,11 @@ BEGIN
      WHERE c.operation = 'accept:v1';
     wait_ms := idempotency_bound(wait_timeout, configured);
     FOR round IN 1..100 LOOP
-        -- All verdicts come from one snapshot. They are final if this call then inserts every ID that was missing.
+        -- All verdicts come from one snapshot. d has one row for each message, with its position n and these columns:
+        --   is_new       its ID has no record
+        --   is_first     no earlier message in the batch has its ID
+        --   verdict      the result of comparing it with the record, or else with the first message that has its ID
+        --   has_failed   the first message with its ID has an invalid ID, or is new and cannot be stored
         SELECT array_agg(CASE WHEN d.has_failed THEN 'failed'
                               WHEN d.is_first AND (d.is_new OR d.id IN (SELECT unnest(accepted))) THEN 'accepted'
                               WHEN NOT d.is_first AND d.verdict = 'duplicate' THEN 'duplicate_in_batch'

@@ -9,6 +9,7 @@ CREATE TABLE @extschema@.idempotency_late_transaction (
 );
 ALTER TABLE @extschema@.idempotency_late_transaction REPLICA IDENTITY FULL;
 
+-- Replaces the extension's source of call counters. Its only row names no operation, and says why nothing is counted.
 CREATE FUNCTION @extschema@.idempotency_call_counts() RETURNS TABLE (
     operation text, counted_since timestamptz, executed int8, replayed int8, refused int8, mismatched int8, gone int8,
     waited int8, in_progress int8, oldest_replay int8, without_key int8, not_counted_because text

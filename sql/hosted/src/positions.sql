@@ -1,12 +1,15 @@
 -- Accepting messages by their position in a stream.
 
--- Advances a stream's position to last. Returns false and changes nothing if the position is already at or above first.
+-- Stores last as a stream's position, after the caller has accepted positions from first to last. Returns false and
+-- changes nothing if the stored position is already at or above first, because a concurrent call has advanced it. The
+-- wait for such a call is limited to bound milliseconds, unless that is NULL.
 CREATE FUNCTION @extschema@.idempotency_advance(bound int4, subscriber text, stream text, first int8, last int8)
 RETURNS bool
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 BEGIN
     IF bound IS NOT NULL THEN
+        -- That function sets the timeout, and calls this one again without a bound.
         RETURN idempotency_advance_within(current_setting('lock_timeout'), bound, subscriber, stream, first, last);
     END IF;
     INSERT INTO @extschema@.accepted_position AS p (subscriber, stream, position) VALUES (subscriber, stream, last)
@@ -15,8 +18,9 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Runs idempotency_advance() with a timeout of bound milliseconds. If the caller's shorter lock_timeout ends the wait,
--- its error passes through.
+-- Runs idempotency_advance() with a lock timeout of bound milliseconds, and reports a timeout as "in progress". If the
+-- caller's lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error passes through. The SET
+-- clause restores that setting on return.
 CREATE FUNCTION @extschema@.idempotency_advance_within(
     caller_timeout text, bound int4, subscriber text, stream text, first int8, last int8
 ) RETURNS bool
@@ -32,7 +36,8 @@ EXCEPTION WHEN lock_not_available THEN
     RAISE;
 END $$;
 
--- Returns the last accepted position of a stream, or NULL for a new stream.
+-- Checks the subscriber and the stream's name, and returns the stream's last accepted position, or NULL for a new
+-- stream.
 CREATE FUNCTION @extschema@.idempotency_position(subscriber text, stream text, OUT reached int8)
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
@@ -49,6 +54,9 @@ BEGIN
     RETURN idempotency_position(subscriber, stream);
 END $$;
 
+-- Returns true and advances the stream if position is beyond its last accepted one, and false for a redelivery. The
+-- stream is read first, so that a redelivery writes and locks nothing. If a concurrent call reaches the position before
+-- the write, the next round reads the stream again.
 CREATE FUNCTION @extschema@.accept_position(
     subscriber text, stream text, "position" int8, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
@@ -57,6 +65,7 @@ DECLARE
     configured interval;
 BEGIN
     IF position IS NULL OR position < 0 OR wait_timeout < '0' THEN
+        -- The first two calls raise the errors for a NULL position and for a negative timeout.
         PERFORM idempotency_require('position', position), idempotency_bound(wait_timeout, NULL);
         PERFORM idempotency_error('negative_position', position::text);
     END IF;
@@ -72,6 +81,14 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
+-- Accepts a batch of positions in one stream with a single write, and returns a verdict for each, in their order. A
+-- position is accepted if it is beyond the stream's position and beyond all earlier ones in the batch. Otherwise it is
+-- a duplicate, or has failed if it is NULL or negative.
+--
+-- 1. Read the position that the stream has reached.
+-- 2. Find the first and the last position to accept, and advance the stream to the last. If a concurrent call has
+--    reached the first one meanwhile, the verdicts would be wrong, so return to step 1.
+-- 3. Return the verdicts.
 CREATE FUNCTION @extschema@.accept_positions(
     subscriber text, stream text, positions int8[], wait_timeout interval DEFAULT NULL
 ) RETURNS TABLE (ordinality int8, "position" int8, verdict text)

@@ -2,6 +2,8 @@
 --
 -- fast_paths.sql explains the assignments to "unused".
 
+-- Builds the result of a request function. code is the SQLSTATE of a refusal. The last column, expires_at, is computed
+-- from the retention, and only for a request that was completed or refused.
 CREATE FUNCTION @extschema@.idempotency_result(
     state text, replayed bool, created_at timestamptz, completed_at timestamptz DEFAULT NULL,
     retention interval DEFAULT NULL, response jsonb DEFAULT NULL, http_status int4 DEFAULT NULL, code text DEFAULT NULL,
@@ -12,8 +14,9 @@ RETURN ROW(state, replayed, response, http_status, code, message, detail, hint, 
            CASE WHEN state = ANY ('{completed,refused}') THEN @extschema@.idempotency_after(completed_at, retention) END
        )::@extschema@.idempotency_outcome;
 
--- The state of a record as reported to other transactions. A lease longer than the stored limit is treated as if it had
--- expired, because no release grants one.
+-- Translates a record's stored state into the one that other transactions are told. Only pending is translated,
+-- according to the lease: -infinity means released, a running lease means in_progress, and any other means expired.
+-- That includes a lease that ends later than any release could have granted.
 CREATE FUNCTION @extschema@.idempotency_reported_state(state text, lease_until timestamptz) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN state <> 'pending' THEN state
@@ -30,7 +33,9 @@ LANGUAGE sql
 RETURN CASE WHEN state <> ALL ('{pending,completed,refused,unknown,abandoned,gone}')
             THEN @extschema@.idempotency_error('invalid_record') ELSE state END;
 
--- Describes an existing record to the caller. A reservation of the current transaction is reported as acquired.
+-- Describes the existing record r to the caller. A finished record is returned with its result, as a replay. A pending
+-- one is reported as acquired if the current transaction has reserved the key or is running its effect, and otherwise
+-- by the state of its lease.
 CREATE FUNCTION @extschema@.idempotency_outcome_of(r @extschema@.idempotency_record, retention interval)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql AS $$
@@ -44,7 +49,9 @@ BEGIN
     RETURN idempotency_result(idempotency_reported_state(r.state, r.lease_until), false, r.created_at);
 END $$;
 
--- Raises an error if the key was abandoned or purged, or if the retry's request differs from the stored one.
+-- Called when a request's key already has the record r. Raises an error if the key was abandoned or purged, or if the
+-- retry's request differs from the stored one. A record with comparison options is rejected too, because only the
+-- extension can apply them.
 CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_record, request jsonb) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -58,7 +65,15 @@ BEGIN
     END IF;
 END $$;
 
--- Acquires a key for a reservation or an effect. If the request has already finished, returns its stored result.
+-- Acquires a key for reserve_request(), or for the effect of run_once() or run_sql_once() if is_effect is true. Returns
+-- the state acquired, or the stored result if the request has already finished.
+--
+-- 1. Check the arguments.
+-- 2. If the key has a record, replay it, or raise the error that explains why the key cannot be used. As an exception,
+--    a transaction may reserve a key again that it has already reserved.
+-- 3. Insert a pending record. If a concurrent call has inserted the key first, return to step 2, which reads its record
+--    with a new snapshot.
+-- 4. Note the key in the transaction's state, as a running effect or an open reservation; see transaction.sql.
 CREATE FUNCTION @extschema@.idempotency_reserve(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval,
     contract @extschema@.operation_contract, is_effect bool
@@ -88,6 +103,7 @@ BEGIN
                 PERFORM idempotency_error('own_effect');
             END IF;
             PERFORM idempotency_check_retry(r, request);
+            -- The request is the same, but unfinished. The state is acquired if this transaction holds the key.
             r.state := (idempotency_outcome_of(r, NULL)).state;
             IF r.state = 'acquired' AND NOT is_effect THEN
                 RETURN idempotency_result('acquired', false, r.created_at);
@@ -104,7 +120,7 @@ BEGIN
         -- The setting holds only one reservation. Further ones are found by an infinite lease; see transaction.sql.
         is_indexed := NOT is_effect AND idempotency_local('reservation') <> '';
         -- Update the count before the insert, because the trigger that rejects an unfinished reservation fires only if
-        -- the count is set.
+        -- the count is set. A reservation adds 1, and an effect adds 0.
         unused := idempotency_set_local('reservations', (idempotency_reservations() + (NOT is_effect)::int4)::text);
         created_at := idempotency_insert(wait_ms, scope, operation, request_key, request,
                                          lease_until => CASE WHEN is_indexed THEN timestamptz 'infinity' END);
@@ -123,15 +139,20 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
--- Stores the result of a key that this transaction has reserved. state is completed or refused. Storing the same result
--- again in that transaction is harmless. is_first is whether the key is the one in idempotency_sql.reservation, which
--- needs no further validation.
+-- Implements refuse_request(), and complete_request() outside its fast path: stores the result of a key that this
+-- transaction has reserved. state is completed or refused.
+--
+-- 1. Check the arguments, and reject a transient status.
+-- 2. Check that this transaction has an open reservation for the key. If it has already stored the same result instead,
+--    return that result again. Anything else is an error.
+-- 3. Store the result, and count one open reservation fewer.
 CREATE FUNCTION @extschema@.idempotency_finish(
     scope text, operation text, request_key text, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
+    -- Whether the key is the one in the setting idempotency_sql.reservation. It is then known to be valid and reserved.
     is_first bool := idempotency_has_entry(idempotency_local('reservation'), scope, operation, request_key);
     contract operation_contract;
     r idempotency_record;
@@ -141,6 +162,7 @@ DECLARE
 BEGIN
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     IF NOT is_first THEN
+        -- A built-in operation is never reserved, and gets that error below.
         IF NOT (idempotency_is_request(scope, operation, request_key) OR idempotency_is_built_in(operation) IS TRUE)
         THEN
             PERFORM idempotency_check_identity(scope, operation, request_key, contract);
@@ -157,6 +179,7 @@ BEGIN
         unused := idempotency_set_local('reservation', '');
     ELSIF idempotency_is_running(scope, operation, request_key)
           OR NOT idempotency_is_held(scope, operation, request_key) THEN
+        -- The key has no open reservation. Look for a result that this transaction has stored.
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
            AND i.state IN ('completed', 'refused') AND i.attempt IS NULL AND idempotency_is_own(i.xmin, i.completed_at);
@@ -189,10 +212,13 @@ BEGIN
     RETURN idempotency_finish(scope, operation, request_key, 'refused', response, http_status);
 END $$;
 
+-- The form of complete_request() without a key. It stores the response of the transaction's only open reservation, and
+-- raises an error if there is none or more than one.
 CREATE FUNCTION @extschema@.complete_request(response jsonb, http_status int4 DEFAULT 200)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
+    -- The reservation's scope, operation and key, as a JSON array.
     identity pg_catalog.json;
 BEGIN
     CASE idempotency_reservations()
@@ -209,6 +235,11 @@ BEGIN
     RETURN idempotency_finish(identity ->> 0, identity ->> 1, identity ->> 2, 'completed', response, http_status);
 END $$;
 
+-- Returns the outcome of a key, or no row if it has no record. It takes no row lock and waits for no other call.
+--
+-- The three built-in operations have dedicated tables without a state column. For those, the function fills r with the
+-- state, the times and any response, as if the row came from idempotency_record. Their records are finished when they
+-- are created, so one time serves as both created_at and completed_at.
 CREATE FUNCTION @extschema@.find_request(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_outcome
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
@@ -242,10 +273,22 @@ BEGIN
     IF FOUND THEN
         RETURN NEXT idempotency_outcome_of(r, contract.retention);
     ELSE
+        -- The contract's limit on the key's length applies only to a key without a record.
         PERFORM idempotency_check_key(request_key, contract);
     END IF;
 END $$;
 
+-- A client that got no response calls this to settle whether its request was committed. If it was, the function returns
+-- the stored result. Otherwise it marks the key as abandoned, so that the request is rejected if it arrives later. The
+-- client acts on either result, so the transaction commits synchronously.
+--
+-- Each round of the loop looks up the key, and handles one of these cases:
+--
+-- 1. This transaction holds the key. Raise an error.
+-- 2. The request has finished. Return its outcome.
+-- 3. The record is unfinished. idempotency_abandon_attempt() decides whether it can be abandoned.
+-- 4. There is no record. Insert one that is marked as abandoned, which waits for a concurrent request with the key. If
+--    that request commits, start another round. A credit (consume:v1) has no such mark, and raises an error instead.
 CREATE FUNCTION @extschema@.abandon_request(
     scope text, operation text, request_key text, wait_timeout interval DEFAULT NULL
 ) RETURNS @extschema@.idempotency_outcome
@@ -267,7 +310,8 @@ BEGIN
             PERFORM idempotency_error('held_by_caller');
         ELSIF outcome.replayed THEN
             -- The client acts on this result, so it must be durable. Write a WAL record, because a commit waits for
-            -- earlier commits to become durable only if its transaction has written WAL.
+            -- earlier commits to become durable only if its transaction has written WAL. The subquery checks that the
+            -- owner may execute the variant of the function that takes its content as text.
             IF NOT pg_is_in_recovery() AND EXISTS (
                    SELECT FROM pg_proc AS p
                     WHERE p.proname = 'pg_logical_emit_message' AND p.proargtypes[2] = 'text'::regtype

@@ -2,6 +2,7 @@
 -- shared with the extension. A purge round reads each table once in block order, and stores its position after every
 -- batch.
 
+-- Raises an error that names the argument if the size of a purge's batch is NULL or less than 1.
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -11,7 +12,9 @@ BEGIN
     END IF;
 END $$;
 
--- Gives each record table or partition a row of purge progress, and returns the number of the next round.
+-- Begins a purge round, which is one pass over all record tables, and returns its number. idempotency_purge_state has
+-- one row of progress for each table, or for each partition of a partitioned one. This function removes the rows of
+-- relations that are no longer among those, and adds the missing rows.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -109,8 +112,14 @@ BEGIN
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;
 
--- Purges one batch from one table. Pass NULL as round to begin a new round; next_round is NULL when the round has
--- ended.
+-- Purges one batch of up to max_rows records from one table, for purge_idempotency() and purge_idempotency_batch(). A
+-- round is one pass over all tables. Pass NULL as round to begin one, and then pass each next_round until that is NULL.
+--
+-- 1. Lock the row of progress of a table that the round has not finished. If there is none, the round has ended.
+-- 2. If this is the table's first batch in the round, reset its progress.
+-- 3. In idempotency_record, first purge the expired attempts that never finished.
+-- 4. Purge the finished records in the next range of blocks.
+-- 5. Store the position at which the next batch continues.
 CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
 LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
@@ -133,6 +142,7 @@ BEGIN
      WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL
      ORDER BY s.round < next_round, s.round, s.relation::oid LIMIT 1 FOR UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
+        -- Any table that remains was skipped, because a concurrent purge has locked its row.
         SELECT string_agg(format('%I.%s', current_schema(), s.relation), ', ' ORDER BY s.relation::oid) INTO busy
           FROM idempotency_purge_state AS s
          WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL;
@@ -161,7 +171,7 @@ BEGIN
         purged := (@extschema@.idempotency_purge_unfinished(progress.relation, max_rows)).purged;
     END IF;
 
-    -- A step reads at most 4096 blocks, and stops at the end of the round or of the table.
+    -- A step reads at most 4096 blocks, normally 32 MB, and stops at the end of the round or of the table.
     end_block := progress.next_block
         + LEAST(4096, progress.blocks_total - progress.blocks_read, progress.blocks_total - progress.next_block);
     IF end_block > progress.next_block AND purged < max_rows THEN
@@ -190,6 +200,8 @@ BEGIN
      WHERE s.relation = progress.relation;
 END $$;
 
+-- Purges up to max_rows records in the caller's transaction, and returns their number. It begins a round over all
+-- tables, and takes steps until it has reached that limit or the round has ended.
 CREATE FUNCTION @extschema@.purge_idempotency_batch(max_rows int4) RETURNS int8
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
@@ -204,9 +216,12 @@ BEGIN
     RETURN total;
 END $$;
 
--- Checks the arguments of purge_idempotency(), and that the procedure can commit. commit_error is the message of a
--- COMMIT that the procedure tried inside an exception block, where it always fails. If the procedure cannot commit at
--- all, that message equals the one that COMMIT raises in this function.
+-- Checks the arguments of purge_idempotency(), and that the procedure was called where it can commit.
+--
+-- PL/pgSQL cannot test the latter directly. So the procedure tries COMMIT inside an exception block, where it always
+-- fails, and passes the message as commit_error. The message is either about that block, or says that the procedure
+-- cannot commit at all. It may be translated, so this function, which can never commit, provokes the second message and
+-- compares the two.
 CREATE FUNCTION @extschema@.idempotency_check_purge(
     batch_size int4, max_rows int8, time_limit interval, commit_error text
 ) RETURNS void
@@ -223,7 +238,11 @@ EXCEPTION WHEN invalid_transaction_termination THEN
     END IF;
 END $$;
 
--- A procedure that commits can have neither SECURITY DEFINER nor a SET clause, so it qualifies every name.
+-- Purges expired records in batches, and commits after each batch. It stops after one round over all tables, or when it
+-- has reached max_rows or time_limit, and reports its progress every ten seconds.
+--
+-- A procedure that commits can have neither SECURITY DEFINER nor a SET clause. It therefore qualifies every name and
+-- operator, and leaves the work to idempotency_purge_step(), which runs as the owner.
 CREATE PROCEDURE @extschema@.purge_idempotency(
     batch_size int4 DEFAULT 1000, max_rows int8 DEFAULT NULL, time_limit interval DEFAULT NULL
 )
@@ -234,6 +253,7 @@ DECLARE
     total bigint := 0;
     round bigint;
 BEGIN
+    -- This COMMIT always fails. Its message shows idempotency_check_purge() whether the later ones can succeed.
     BEGIN
         COMMIT;
     EXCEPTION WHEN invalid_transaction_termination THEN
@@ -258,6 +278,8 @@ BEGIN
     RAISE NOTICE '% records purged%', total, CASE WHEN round IS NULL THEN '' ELSE ', more may be left' END;
 END $$;
 
+-- Erases the stored requests and responses of a scope, and returns their number. A scope that spells an account ID also
+-- covers that account's debits and credits.
 CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
@@ -265,6 +287,8 @@ BEGIN
     RETURN @extschema@.idempotency_forget_rows(scope, idempotency_account_of(scope));
 END $$;
 
+-- Erases the stored request and response of one key, and returns whether there was anything to erase. The key is
+-- checked against the absolute length limit, and not the contract's, so that any stored key can be erased.
 CREATE FUNCTION @extschema@.forget_request(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN

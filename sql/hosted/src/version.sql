@@ -5,17 +5,20 @@ CREATE FUNCTION @extschema@.idempotency_sql_version() RETURNS text
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN '@version@';
 
--- The installed objects in the syntax of DROP, such as 'TABLE account'.
+-- The installed objects in the syntax of DROP, such as 'TABLE account'. The installer fills in the list.
 CREATE FUNCTION @extschema@.idempotency_sql_objects() RETURNS text[]
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN @objects@::text[];
 
--- For each table, index and trigger, the statements that define it, with {schema} for the schema.
+-- Maps each table, index and trigger, such as 'TABLE account', to the statements that define it, with {schema} for the
+-- schema. The installer fills in the value, and idempotency_drift() compares it with the catalog.
 CREATE FUNCTION @extschema@.idempotency_sql_parts() RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN @parts@::jsonb;
 
--- The objects that have privileges. target is the object as GRANT names it. owner is NULL if the object is missing.
+-- Lists the edition's routines, tables and views, with the owner and the access control list of each. object is the
+-- recorded kind and name, such as 'VIEW idempotency_keys'. target is the object as GRANT names it, which is valid with
+-- any search_path. owner is NULL if the object is missing.
 CREATE FUNCTION @extschema@.idempotency_sql_acls(OUT object text, OUT target text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
