@@ -161,16 +161,31 @@ CREATE FUNCTION @extschema@.idempotency_differences(stored jsonb, given jsonb, r
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
     found text[] := '{}';
-    -- A stack of the n pairs of unequal values that remain to be searched.
-    paths text[] := ARRAY[root]; olds jsonb[] := ARRAY[stored]; news jsonb[] := ARRAY[given];
+    -- The stack: n pairs of a stored (old) and a given (new) value, each with its path.
+    paths text[] := ARRAY[root];
+    olds jsonb[] := ARRAY[stored];
+    news jsonb[] := ARRAY[given];
     n integer := (stored <> given)::integer;
-    -- Enough for 32 levels of an ordinary body, or for an array of 300,000 IDs, which takes about a second.
+    -- In the units of idempotency_comparison_work(): a fixed allowance, plus enough for 32 levels of an ordinary body.
+    -- The cap suffices for an array of 300,000 IDs, which takes about a second.
     work_left int8 := LEAST(4000000 + 32 * (pg_column_size(olds)::int8 + pg_column_size(news)), 160000000);
-    path text; old jsonb; new jsonb; is_object boolean; are_containers boolean;
-    nested_paths text[]; nested_olds jsonb[]; nested_news jsonb[]; r record;
+    -- The current pair.
+    path text;
+    old jsonb;
+    new jsonb;
+    is_object boolean;
+    are_containers boolean;
+    -- Its children that remain to be searched.
+    nested_paths text[];
+    nested_olds jsonb[];
+    nested_news jsonb[];
+    r record;
 BEGIN
     WHILE n > 0 AND cardinality(found) < @max_differences@ LOOP
-        path := paths[n]; old := olds[n]; new := news[n]; n := n - 1;
+        path := paths[n];
+        old := olds[n];
+        new := news[n];
+        n := n - 1;
         is_object := jsonb_typeof(old) = 'object';
         are_containers := jsonb_typeof(old) = jsonb_typeof(new) AND jsonb_typeof(old) IN ('object', 'array');
         IF are_containers THEN
@@ -179,7 +194,9 @@ BEGIN
         IF NOT are_containers OR work_left < 0 THEN
             found := found || CASE path WHEN '' THEN '(root)' ELSE path END;
         ELSE
-            nested_paths := '{}'; nested_olds := '{}'; nested_news := '{}';
+            nested_paths := '{}';
+            nested_olds := '{}';
+            nested_news := '{}';
             FOR r IN
                 -- o and g are the children of the stored and of the given value, with an element's index as its key. b
                 -- has the children that differ, ranked by index or key.
@@ -202,7 +219,8 @@ BEGIN
                                                       E'\n', E'\\n'), E'\t', E'\\t'), E'\r', E'\\r') AS path,
                        b.old, b.new
                   FROM b
-                 -- Missing members come first, then added ones, then changed ones.
+                 -- As in the extension: missing children, with an object's in reverse, then added ones, then changed
+                 -- ones.
                  ORDER BY (b.old IS NOT NULL AND b.new IS NOT NULL), b.new IS NOT NULL,
                           CASE WHEN b.new IS NULL AND is_object THEN -rank ELSE rank END
                  LIMIT @max_differences@
@@ -224,7 +242,10 @@ BEGIN
             END LOOP;
             -- Unlike a concatenation, the assignment of an element does not copy the rest of the stack.
             FOR i IN 1..cardinality(nested_paths) LOOP
-                n := n + 1; paths[n] := nested_paths[i]; olds[n] := nested_olds[i]; news[n] := nested_news[i];
+                n := n + 1;
+                paths[n] := nested_paths[i];
+                olds[n] := nested_olds[i];
+                news[n] := nested_news[i];
             END LOOP;
         END IF;
     END LOOP;

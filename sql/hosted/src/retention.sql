@@ -29,19 +29,54 @@ BEGIN
     RETURN (SELECT COALESCE(max(p.round), 0) + 1 FROM idempotency_purge_state AS p);
 END $$;
 
--- Purges up to max_rows records between two ctids, and skips locked records. stopped_at is the ctid of the last record
--- if the limit was reached. The contracts are locked, so that no retention can be extended before the commit.
+-- Purges up to max_rows finished records of one table or partition, from the ctid first up to the ctid until. Returns
+-- their number, the ctid of the last record if the limit was reached, and whether any contract gives the table a
+-- retention. Locked records and contracts are skipped.
+--
+-- The tables have different columns, so the statement is built from the fragments in idempotency_record_tables(). It
+-- reads the contracts, finds the records that are due, locks them, and deletes them or turns them into tombstones.
+-- The next batch continues after stopped_at, so the records must be read in ctid order. The SET clauses and each
+-- OFFSET 0 hold the planner to the intended plan.
 CREATE FUNCTION @extschema@.idempotency_purge_range(
     relation regclass, first tid, until tid, max_rows int4, OUT purged int8, OUT stopped_at tid, OUT has_retention bool
 )
 LANGUAGE plpgsql SET enable_tidscan = on SET synchronize_seqscans = off SET enable_memoize = off AS $function$
 DECLARE
     t record;
+    -- Parts of the statement, in which r is the record.
+    operation_of_record text;
+    state_of_record text;
+    delete_history text := '';
+    has_verdict_abandoned text := 'false';
 BEGIN
     SELECT * INTO STRICT t FROM idempotency_record_tables() AS d
      WHERE d.table_name::regclass = COALESCE(pg_partition_root(relation), relation);
+    -- If the table needs no condition on the operation, all its records belong to its built-in operation, $4.
+    operation_of_record := CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END;
+    state_of_record := replace(t.state, '{schema}.', '');
+    -- Only idempotency_record holds attempts, which have a history.
+    IF t.built_in IS NULL THEN
+        delete_history := $$, history AS (
+            DELETE FROM idempotency_attempt_history AS h USING purged AS r
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$;
+        -- Only reconcile_attempt() gives the event abandoned a note.
+        has_verdict_abandoned := $$(
+            SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = 'abandoned')$$;
+    END IF;
+
+    -- %1  the table or partition                          $1, $2  the range of ctids
+    -- %2  operation_of_record                             $3      max_rows
+    -- %3  the column from which the retention counts      $4      the table's built-in operation, or NULL
+    -- %4  state_of_record                                 $5      whether retention counts from commit timestamps
+    -- %5  the assignments that make a tombstone
+    -- %6  delete_history
+    -- %7  has_verdict_abandoned
     EXECUTE format($$
         WITH terms AS MATERIALIZED (
+            -- For each operation in this table, the times before which a record has expired, and before which its
+            -- tombstone has too. The lock keeps the retention from being extended before the commit.
             SELECT c.operation, idempotency_before(c.retention) AS expired_before,
                    idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
               FROM operation_contract AS c
@@ -49,13 +84,16 @@ BEGIN
                AND idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
                FOR SHARE SKIP LOCKED
         ), lookup AS MATERIALIZED (
-            -- A join could scan all contracts for each record, or lose the order of the records. jsonb is searched by
-            -- bisection, and subscripting takes constant time in an array without NULLs.
+            -- The same as one row: two arrays of times, and an object that maps an operation to its subscript. A join
+            -- could scan all contracts for each record, or lose the order of the records. jsonb is searched by
+            -- bisection, and subscripting takes constant time in an array without NULLs, so infinity stands for NULL.
             SELECT jsonb_object(array_agg(t.operation), array_agg(t.n::text)) AS subscripts,
                    array_agg(t.expired_before) AS expired,
                    array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten
               FROM (SELECT t.*, row_number() OVER () AS n FROM terms AS t) AS t
         ), due AS MATERIALIZED (
+            -- The records to purge. For each record r, o is its subscript, and t has its times if it is old enough.
+            -- s has its state and the start of its retention, and f says whether it is deleted or becomes a tombstone.
             SELECT r.ctid AS tid, s.completed_at, f.fate, t.forgotten_before
               FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
                    LATERAL (SELECT ((SELECT subscripts FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
@@ -69,6 +107,7 @@ BEGIN
                        AS f (fate)
              WHERE EXISTS (SELECT FROM terms) AND f.fate IS NOT NULL LIMIT $3
         ), locked AS MATERIALIZED (
+            -- Without a tombstone retention, the verdict abandoned leaves no tombstone; see idempotency_fate().
             SELECT d.tid, d.completed_at,
                    CASE WHEN d.fate = 'gone' AND d.forgotten_before IS NULL AND %7$s THEN 'deleted' ELSE d.fate END
                        AS fate
@@ -88,27 +127,9 @@ BEGIN
         ) %6$s
         SELECT (SELECT count(*) FROM purged), (SELECT max(d.tid) FROM due AS d HAVING count(*) = $3),
                EXISTS (SELECT FROM terms)
-        $$,
-        -- 1: the table or partition.
-        relation,
-        -- 2: the operation of record r.
-        CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END,
-        -- 3, 4: the column from which its retention counts, and an expression for its state.
-        t.completed_at, replace(t.state, '{schema}.', ''),
-        -- 5: the assignments that turn it into a tombstone.
-        t.mark_gone,
-        -- 6: a further step, which deletes the history of purged attempts.
-        CASE WHEN t.built_in IS NULL THEN $$, history AS (
-            DELETE FROM idempotency_attempt_history AS h USING purged AS r
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$ END,
-        -- 7: whether the record ended with the verdict abandoned. See idempotency_fate().
-        CASE WHEN t.built_in IS NULL THEN $$(
-            SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-               AND h.attempt = r.attempt AND h.event = 'abandoned')$$ ELSE 'false' END)
+        $$, relation, operation_of_record, t.completed_at, state_of_record, t.mark_gone, delete_history,
+            has_verdict_abandoned)
        INTO purged, stopped_at, has_retention
-      -- $1, $2: the range of ctids. $3: the limit. $4: the table's built-in operation, or NULL.
-      -- $5: whether retention counts from commit timestamps.
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;
 

@@ -22,20 +22,21 @@ RETURN @parts@::jsonb;
 CREATE FUNCTION @extschema@.idempotency_sql_acls(OUT object text, OUT target text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
-    -- pg_identify_object() also qualifies a routine's argument types, so that target is valid with any search_path.
-    SELECT o, format('%s %s', replace(n.kind, 'VIEW', 'TABLE'),
-                     COALESCE((pg_identify_object('pg_proc'::regclass, p.oid, 0)).identity,
-                              format('%I.%s', current_schema(), n.name))),
+    SELECT o, format('%s %s', replace(n.kind, 'VIEW', 'TABLE'), q.qualified_name),
            COALESCE(p.proowner, c.relowner),
-           -- access.sql explains the slice.
+           -- A routine without a list has the default privileges. The slice decompresses the list; see access.sql.
            NULLIF((COALESCE(p.proacl, acldefault('f', p.proowner), c.relacl))[:], '{}')
       FROM unnest(idempotency_sql_objects()) AS o
      CROSS JOIN LATERAL (SELECT split_part(o, ' ', 1), substr(o, strpos(o, ' ') + 1)) AS n (kind, name)
+      -- Each object is in one of these two catalogs. OFFSET 0 makes the planner look it up by its OID.
       LEFT JOIN LATERAL (SELECT * FROM pg_proc AS p
                           WHERE p.oid = CASE WHEN n.kind IN ('FUNCTION', 'PROCEDURE') THEN to_regprocedure(n.name) END
                          OFFSET 0) AS p ON true
       LEFT JOIN LATERAL (SELECT * FROM pg_class AS c
                           WHERE c.oid = CASE WHEN n.kind IN ('TABLE', 'VIEW') THEN to_regclass(n.name) END
                          OFFSET 0) AS c ON true
+     -- For a routine, pg_identify_object() also qualifies the types of the arguments.
+     CROSS JOIN LATERAL (SELECT COALESCE((pg_identify_object('pg_proc'::regclass, p.oid, 0)).identity,
+                                         format('%I.%s', current_schema(), n.name))) AS q (qualified_name)
      WHERE n.kind IN ('FUNCTION', 'PROCEDURE', 'TABLE', 'VIEW')
 $$;
