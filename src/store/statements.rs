@@ -20,6 +20,7 @@ pub use purge::PurgeAction;
 use crate::identity::RecordTable;
 use crate::value::ColumnType;
 
+/// Identifies a statement. [`build`] maps each action to the constant or function that has its text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     Find(RecordTable),
@@ -98,6 +99,7 @@ pub fn build(action: Action, schema: &str) -> Statement {
     }
 }
 
+/// Quotes `name` as an SQL identifier.
 pub fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -1,5 +1,8 @@
 -- What needs an operator's attention, and how to end it. The notes at the top of views.sql apply here too.
 
+-- Returns the statement that an operator should run next for a kind of row in idempotency_attention, or NULL if this
+-- function has none. For an attempt, that is a call of reconcile_attempt() that lists the verdicts possible for the
+-- kind. The row of pg_class only supplies the extension's schema.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_next_statement(
     kind text,
@@ -30,35 +33,48 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_next_statement(text, text, text, text) IS
     'Internal: statement that idempotency_attention and explain_request() suggest';
 
--- A lease_until of -infinity marks a released attempt. "Unsettled" means that a run may have called the provider and
--- its outcome is unknown. The column owner describes the current run's worker. It ignores a history entry with an empty
--- role, which was added after the run had begun.
+-- Lists the attempts in state pending or unknown, and decides which of them need attention. idempotency_attention,
+-- idempotency_metrics and idempotency_recoverable_attempt are built on this view, and check the user's access.
+--
+-- An attempt can have several runs, and r.attempt is the number of the current one. A lease_until of -infinity marks a
+-- released attempt, which no worker holds. A run is "unsettled" if it may have called the provider and its outcome is
+-- unknown. Two events settle a run: released, by which its worker declares that it did not call the provider, and
+-- reconciled_retry, the verdict retry, which also settles all earlier runs.
+--
+-- For each record r, h summarizes the history, a derives from when the attempt is unsettled, and k classifies it.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
     SELECT r.scope, r.operation, r.request_key, r.state, r.attempt, r.recovery_point, a.released, a.unsettled_from,
+           -- The current run's worker. An entry with an empty role was added after the run had begun, and is ignored.
            (SELECT concat('role ', h.role, ', application ' || NULLIF(h.application_name, ''))
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt AND h.event = ANY (ARRAY['begun', 'taken_over']) AND h.role <> ''
              ORDER BY h.happened_at DESC LIMIT 1) AS owner,
            a.released_at, k.kind,
+           -- When the problem began. After several runs, that is the start of the first of them.
            LEAST(a.unsettled_from, CASE WHEN h.runs > 1 THEN h.first_at END) AS since,
+           -- The history entry that reconcile_attempt() accepts as expected_token: the current run's verdict retry if
+           -- it has one, and otherwise its latest entry.
            (SELECT h.entry_id
               FROM @extschema@.idempotency_attempt_history AS h
              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                AND h.attempt = r.attempt
              ORDER BY h.event = 'reconciled_retry' DESC, h.happened_at DESC LIMIT 1) AS entry_id,
            r.created_at,
+           -- When the latest run began. The subquery serves a first run, for which h does not read the history.
            COALESCE(h.last_run_at,
                     (SELECT max(h.happened_at)
                        FROM @extschema@.idempotency_attempt_history AS h
                       WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                         AND h.event = ANY (ARRAY['begun', 'taken_over'])),
                     r.created_at) AS last_run_at,
+           -- Whether any run may have called the provider, even if the verdict retry has since settled it.
            a.unsettled_from IS NOT NULL OR h.all_releases < h.all_runs AS was_unsettled, c.retention
       FROM @extschema@.idempotency_record AS r
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = r.operation
-     -- The runs since the last reconciliation. The attempt number also counts them, in case the history was truncated.
+     -- runs, releases and first_at cover the runs after h.reconciled, the last run with the verdict retry. The attempt
+     -- number also counts the runs, in case the history was truncated.
      CROSS JOIN LATERAL (
            SELECT GREATEST(r.attempt - COALESCE(max(h.reconciled), 0),
                            count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])
@@ -66,11 +82,12 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                   count(*) FILTER (WHERE h.event = 'released' AND h.attempt > h.reconciled) AS releases,
                   min(h.happened_at) FILTER (WHERE h.attempt > h.reconciled) AS first_at,
                   max(h.happened_at) AS last_at,
-                  -- The same for all runs.
+                  -- The same counts for all runs.
                   GREATEST(r.attempt, count(*) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over']))) AS all_runs,
                   count(*) FILTER (WHERE h.event = 'released') AS all_releases,
                   max(h.happened_at) FILTER (WHERE h.event = ANY (ARRAY['begun', 'taken_over'])) AS last_run_at,
-                  -- Citus allows only immutable functions in the two subqueries below.
+                  -- Citus allows only immutable functions in a and k, so the clock is read here. paused_for is the
+                  -- number of seconds since the last event, and lasted_for the number from first_at to that event.
                   clock_timestamp() AS now,
                   date_part('epoch', clock_timestamp()) - date_part('epoch', max(h.happened_at)) AS paused_for,
                   date_part('epoch', max(h.happened_at))
@@ -80,8 +97,8 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
                                    OVER (PARTITION BY h.scope), 0) AS reconciled
                      FROM @extschema@.idempotency_attempt_history AS h
                     WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-                      -- For a first run that was not released, only last_run_at depends on the history. That column
-                      -- then reads it separately, so that the metrics need not.
+                      -- Skip the history of a first run that was not released. The metrics do not need it, and an
+                      -- incident can leave many such attempts.
                       AND (r.attempt IS DISTINCT FROM 1 OR r.lease_until = '-infinity')) AS h) AS h
      CROSS JOIN LATERAL (
            SELECT r.lease_until = '-infinity' AS released,
@@ -94,12 +111,14 @@ CREATE VIEW @extschema@.idempotency_unfinished_attempt AS
            SELECT CASE WHEN NOT c.reconcile THEN NULL
                        WHEN r.state = 'unknown' THEN 'unknown'
                        WHEN a.unsettled_from <= h.now THEN 'stale'
-                       -- Retries count as continuing until they have paused for longer than they have lasted. That
-                       -- covers a doubling delay, and soon ends for a client that gives up.
+                       -- The attempt has had three or more runs, and its client is still retrying. A released attempt
+                       -- counts as such until its pause is longer than its retries have lasted. That covers a client
+                       -- that doubles its delay, and soon ends for one that gives up.
                        WHEN h.runs > 2 AND h.first_at IS NOT NULL AND (NOT a.released OR h.paused_for < h.lasted_for)
                        THEN 'retrying'
                   END AS kind) AS k
-     -- Finished records have no lease. The range makes the planner choose the partial index even without statistics.
+     -- Finished records have no lease. The range excludes nothing, but makes the planner choose the partial index on
+     -- lease_until even without statistics.
      WHERE r.lease_until IS NOT NULL AND r.lease_until >= '-infinity' AND r.lease_until <= 'infinity'
        AND r.state = ANY (ARRAY['pending', 'unknown'])
        -- An attempt that nobody reconciles needs no attention after its lease has ended, because the purge removes it.
@@ -108,6 +127,14 @@ COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
     'Internal: unfinished attempts of all scopes; unsettled_from is the end of the lease or the time of the release, '
     'NULL if it was safely released; kind and since are those of idempotency_attention';
 
+-- Lists what an operator must act on, each with a description and the statement to run next. The three branches are:
+--
+-- 1. Attempts that idempotency_unfinished_attempt classifies as unknown, stale or retrying. A released attempt that it
+--    does not classify gets the kind released once its retention has passed.
+-- 2. Prepared transactions that hold keys.
+-- 3. Operations whose expired records have not been purged.
+--
+-- The last two belong to no scope, so they need access to all scopes, for which idempotency_has_access() takes NULL.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,
@@ -125,6 +152,7 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
                         ELSE 'The lease of attempt %s has expired: its worker may have failed before or after '
                              'it called the provider.' END,
                    r.attempt),
+               -- Without a checkpoint or a known worker, the sentence is NULL, and concat() omits it.
                ' Its last checkpoint was ' || quote_literal(r.recovery_point) || '.',
                ' Its worker was ' || r.owner || '.',
                CASE a.kind WHEN 'unknown' THEN ' Ask'
@@ -132,9 +160,10 @@ CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
                            ELSE ' Unless a retry finishes it, ask' END,
                ' the provider for the outcome, with the provider_key that idempotency_keys shows, and record it.'
            ) AS situation,
-           -- The last argument identifies the state that this row shows, so the verdict fails after any later run.
-           -- For a first run without a history, it stays a placeholder for the token, which access read may not see.
-           -- The first pattern matches no statement, and the second matches the statement's last string literal.
+           -- The suggested call ends with a placeholder for expected_token. The second pattern matches that last string
+           -- literal, which is replaced with the history entry that this row shows, so that the verdict fails after any
+           -- later run. A first run without a history is identified only by its fencing token, which the access level
+           -- read may not see. It keeps the placeholder, because the pattern ^$ matches no statement.
            regexp_replace(@extschema@.idempotency_next_statement(a.kind, r.scope, r.operation, r.request_key),
                           CASE WHEN r.entry_id IS NULL AND r.attempt = 1 AND NOT r.released THEN '^$'
                                ELSE '''[^'']*''[)];$' END,

@@ -21,6 +21,16 @@ AS 'MODULE_PATHNAME', 'idempotency_look_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_look(text, text, text) IS
     'Internal: state of a key and the transaction that holds it, for explain_request()';
 
+-- An operator calls this function to learn why a key was replayed or rejected, or why calls with it are waiting. It
+-- returns a few sentences, one per row, in three steps:
+--
+-- 1. lookup reads the key's record, and finds any uncommitted transaction that holds the key.
+-- 2. The CTEs from key_holder to descriptions find that transaction's session in pg_locks. If the session is itself
+--    blocked, they follow the waits to the "root blocker", which is the one to end.
+-- 3. The three CTEs named *_lines list every possible sentence, each with its position and its condition. The final
+--    SELECT returns the sentences whose condition holds.
+--
+-- In pg_locks, the locks of a prepared transaction have no pid. Such a transaction is identified by its name, gid.
 CREATE FUNCTION @extschema@.explain_request(
     scope text,
     operation text,
@@ -44,6 +54,7 @@ BEGIN ATOMIC
                (SELECT count(*) FROM pg_locks AS w
                  WHERE w.locktype = 'transactionid' AND NOT w.granted AND w.transactionid = k.transactionid) AS waiting
           FROM pg_locks AS k
+          -- All locks of a prepared transaction share a virtualtransaction, and one of them is on its own ID.
           LEFT JOIN pg_prepared_xacts AS p ON k.pid IS NULL
            AND EXISTS (SELECT FROM pg_locks AS t
                         WHERE t.virtualtransaction = k.virtualtransaction
@@ -67,6 +78,7 @@ BEGIN ATOMIC
           FROM wait_chain AS c
           JOIN pg_locks AS w ON w.pid = c.pid AND NOT w.granted
           JOIN pg_locks AS g ON g.pid IS NULL AND g.granted
+           -- Both locks are on the same object. The rows are compared as text, so that NULL fields are equal.
            AND ROW(g.locktype, g.database, g.relation, g.page, g.tuple,
                    g.transactionid, g.classid, g.objid, g.objsubid)::text =
                ROW(w.locktype, w.database, w.relation, w.page, w.tuple,
@@ -183,8 +195,8 @@ BEGIN ATOMIC
         (20, COALESCE(b.pid, h.pid) IS NOT NULL AND b.gid IS NULL,
             format('To end that session and roll back its transaction: SELECT pg_terminate_backend(%s);',
                 COALESCE(b.pid, h.pid))),
-        -- Other parts of the distributed transaction may have committed, and only the node that began it knows whether
-        -- they did.
+        -- Citus names its prepared transactions citus_ and four numbers. Other parts of such a distributed transaction
+        -- may have committed, and only the node that began it knows whether they did.
         (21, COALESCE(b.gid, h.gid) ~ '^citus(_[0-9]+){4}$',
             'It belongs to Citus, so never end it manually. Next, as a superuser: '
             'SELECT run_command_on_all_nodes(''SELECT recover_prepared_transactions()'');'),

@@ -37,11 +37,18 @@ AS 'MODULE_PATHNAME', 'idempotency_call_counts_0_4';
 COMMENT ON FUNCTION @extschema@.idempotency_call_counts() IS
     'Internal: calls that this server has counted, for idempotency_metrics; or one row with the reason why it has not';
 
+-- Has one row per operation, for a monitoring system to scrape. It joins four sources: the server's call counters, the
+-- unfinished attempts, the estimates from a sample of the records, and the contracts. An operation is listed if any of
+-- them has it.
+--
+-- If calls are not counted, idempotency_call_counts() returns a single row, with no operation and the reason. The
+-- counters are then NULL instead of 0. Only a user with the access level read for all scopes sees any rows.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     WITH counter AS (
         SELECT * FROM @extschema@.idempotency_call_counts()
     ), absence AS (
+        -- Always one row. reason is NULL if calls are counted.
         SELECT (SELECT c.not_counted_because FROM counter AS c WHERE c.operation IS NULL) AS reason
     ), estimate AS (
         SELECT * FROM @extschema@.idempotency_estimate
@@ -51,6 +58,7 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
                count(*) FILTER (WHERE r.kind = 'stale') AS stale,
                count(*) FILTER (WHERE r.kind = 'unknown') AS unknown,
                min(r.since) FILTER (WHERE r.kind IS NOT NULL) AS unsettled_since
+          -- OFFSET 0 keeps the planner from merging the subquery, so each column is computed once per attempt.
           FROM (SELECT u.operation, u.state, u.unsettled_from, u.kind, u.since
                   FROM @extschema@.idempotency_unfinished_attempt AS u OFFSET 0) AS r
          GROUP BY r.operation
@@ -63,6 +71,7 @@ CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
            CASE WHEN b.reason IS NULL THEN COALESCE(c.gone, 0) END AS gone_total,
            CASE WHEN b.reason IS NULL THEN COALESCE(c.waited, 0) END AS waited_total,
            CASE WHEN b.reason IS NULL THEN COALESCE(c.in_progress, 0) END AS in_progress_total,
+           -- oldest_replay is in microseconds.
            CASE WHEN b.reason IS NULL THEN COALESCE(c.oldest_replay, 0) / 1e6::float8 END AS replay_age_seconds,
            date_part('epoch', k.retention) AS retention_seconds,
            COALESCE(a.running, 0) AS running_attempts,

@@ -1,5 +1,8 @@
 -- Lists the attempts that a recovery job must reconcile. The notes at the top of views.sql apply here too.
 
+-- The attempts that a recovery job must settle, in the scopes to which the user has the access level operate. They are
+-- of two sorts. An unknown or stale attempt may have called the provider. A "freed" attempt was released with no
+-- unsettled run, and no retry has resumed it within the retention.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_recoverable_attempt WITH (security_barrier) AS
     SELECT r.scope, r.operation, r.request_key, r.created_at, r.last_run_at, r.entry_id, r.was_unsettled,
@@ -20,6 +23,12 @@ AS 'MODULE_PATHNAME', 'idempotency_check_recovery_0_6';
 COMMENT ON FUNCTION @extschema@.idempotency_check_recovery(text, interval, int4) IS
     'Internal: checks the arguments and the caller of find_recoverable_attempts()';
 
+-- A recovery job calls this function to get a page of attempts, and then passes each to reconcile_attempt(). For the
+-- next page, it passes the last row's scope and key as after_scope and after_key.
+--
+-- The first statement checks the arguments and the caller. The second selects the page r, and then reads each attempt a
+-- with find_attempt() for its provider key, request and fencing token. In the result, needs_decision means that some
+-- run may have called the provider, and is_freed that the attempt was released with no unsettled run.
 -- Both editions.
 CREATE FUNCTION @extschema@.find_recoverable_attempts(
     operation text,
@@ -44,8 +53,9 @@ SET jit = off
 BEGIN ATOMIC
     SELECT @extschema@.idempotency_check_recovery(operation, older_than, max_rows);
     SELECT r.scope, r.request_key, a.provider_key, a.request, r.created_at, r.last_run_at,
-           -- Without a history, only the fencing token identifies the run. find_attempt() takes a later snapshot, so
-           -- if the run has been released or replaced meanwhile, the row gets a token that reconcile_attempt() rejects.
+           -- expected_token makes the verdict fail if the attempt changes first. It is a history entry or, without a
+           -- history, the fencing token. find_attempt() takes a later snapshot than r, so it may see a reused key, a
+           -- later run or a release. The row then gets a random token, which reconcile_attempt() rejects.
            COALESCE(r.entry_id,
                     CASE WHEN a.created_at IS DISTINCT FROM r.created_at OR a.attempt <> r.attempt
                               OR a.state = 'released' AND NOT r.released
@@ -55,11 +65,13 @@ BEGIN ATOMIC
               FROM @extschema@.idempotency_recoverable_attempt AS r
              WHERE r.operation = find_recoverable_attempts.operation
                AND (r.scope, r.request_key) > (COALESCE(after_scope, ''), COALESCE(after_key, ''))
+               -- Compare in seconds, because subtracting a huge older_than would exceed the range of timestamptz.
                AND date_part('epoch', r.last_run_at)
                    < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
              ORDER BY r.scope, r.request_key
              LIMIT max_rows) AS r
-      -- The view lacks these columns of the attempt, because on Citus its source is open to access read.
+      -- The view cannot have these columns: on Citus, the access level read may query its source, and must not see
+      -- them.
       LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
      ORDER BY r.scope, r.request_key;
 END;

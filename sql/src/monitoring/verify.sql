@@ -1,193 +1,18 @@
--- Checks tables, indexes and grants in both editions, and shows how calls access the tables.
+-- Checks tables, indexes and grants in both editions. Its helper functions are in verify_checks.sql.
 
-CREATE FUNCTION @extschema@.idempotency_table_access() RETURNS TABLE (
-    table_name text,
-    access text,
-    reason text
-)
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 5
-AS 'MODULE_PATHNAME', 'idempotency_table_access_0_1';
-
-COMMENT ON FUNCTION @extschema@.idempotency_table_access() IS
-    'Lists how calls in the current transaction access each table, direct or spi (plain SQL), and why it is not direct';
-
-CREATE FUNCTION @extschema@.idempotency_last_table_access() RETURNS text
-LANGUAGE c VOLATILE PARALLEL UNSAFE
-AS 'MODULE_PATHNAME', 'idempotency_last_table_access_0_1';
-
-COMMENT ON FUNCTION @extschema@.idempotency_last_table_access() IS
-    'Returns how the latest call of this session accessed its tables, direct or spi (plain SQL); NULL before the first '
-    'call';
-
--- This earlier name is kept, because dumps from before 0.1.0 grant privileges on it.
-CREATE FUNCTION @extschema@.idempotency_latest_access() RETURNS text
-LANGUAGE c VOLATILE PARALLEL UNSAFE
-AS 'MODULE_PATHNAME', 'idempotency_last_table_access_0_1';
-
-COMMENT ON FUNCTION @extschema@.idempotency_latest_access() IS
-    'Internal: earlier name of idempotency_last_table_access(), which dumps may still grant';
-
-CREATE FUNCTION @extschema@.idempotency_table_changes() RETURNS TABLE (
-    table_name text,
-    change text
-)
-LANGUAGE c VOLATILE PARALLEL UNSAFE ROWS 5
-AS 'MODULE_PATHNAME', 'idempotency_table_changes_0_1';
-COMMENT ON FUNCTION @extschema@.idempotency_table_changes() IS
-    'Internal: how the tables differ from those that were installed, for verify_idempotency()';
-
--- Both editions.
-CREATE FUNCTION @extschema@.idempotency_count_rows(
-    records regclass,
-    key text,
-    conditions text[]
-) RETURNS int8[]
-LANGUAGE plpgsql STABLE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-SET enable_indexscan = off
-SET enable_indexonlyscan = off
-SET enable_bitmapscan = off
-AS $function$
-DECLARE
-    counted pg_catalog.int8[];
-    number pg_catalog.int8;
-BEGIN
-    -- One scan serves all conditions except those on a second table, which need a statement each to be planned as a
-    -- join.
-    EXECUTE pg_catalog.format('SELECT ARRAY[%1$s] FROM %2$s AS r',
-                (SELECT pg_catalog.string_agg(pg_catalog.format('pg_catalog.count(*) FILTER (WHERE %s)',
-                            CASE WHEN pg_catalog.starts_with(c.condition, 'NOT EXISTS') THEN 'false'
-                                 ELSE c.condition END), ', ' ORDER BY c.n)
-                   FROM pg_catalog.unnest(conditions) WITH ORDINALITY AS c (condition, n)), records)
-       INTO counted;
-    FOR i IN 1 .. pg_catalog.cardinality(conditions) LOOP
-        CONTINUE WHEN NOT pg_catalog.starts_with(conditions[i], 'NOT EXISTS');
-        EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM %s AS r WHERE %s', records, conditions[i])
-            INTO number;
-        counted[i] := number;
-    END LOOP;
-    EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM (SELECT 1 FROM %s GROUP BY %s HAVING '
-                              'pg_catalog.count(*) OPERATOR(pg_catalog.>) 1) AS k', records, key)
-       INTO number;
-    RETURN pg_catalog.array_append(counted, number);
-END
-$function$;
-COMMENT ON FUNCTION @extschema@.idempotency_count_rows(regclass, text, text[]) IS
-    'Internal: number of rows that meet each condition, and of duplicate keys, read without indexes, for '
-    'verify_idempotency()';
-
--- Both editions.
-CREATE FUNCTION @extschema@.idempotency_places_by_table(
-    records regclass,
-    condition text
-) RETURNS SETOF tid
-LANGUAGE plpgsql STABLE PARALLEL UNSAFE ROWS 100000
-SET search_path = pg_catalog, pg_temp
-SET enable_indexscan = off
-SET enable_indexonlyscan = off
-SET enable_bitmapscan = off
-AS $function$
-BEGIN
-    RETURN QUERY EXECUTE pg_catalog.format('SELECT r.ctid FROM %s AS r WHERE %s', records, condition);
-END
-$function$;
-COMMENT ON FUNCTION @extschema@.idempotency_places_by_table(regclass, text) IS
-    'Internal: row identifiers that a scan of the table finds, for verify_idempotency()';
-
--- Both editions.
-CREATE FUNCTION @extschema@.idempotency_places_by_index(
-    records regclass,
-    condition text,
-    key text
-) RETURNS SETOF tid
-LANGUAGE plpgsql STABLE PARALLEL UNSAFE ROWS 100000
-SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off
-SET enable_bitmapscan = off
-SET enable_sort = off
-AS $function$
-BEGIN
-    RETURN QUERY EXECUTE pg_catalog.format('SELECT r.ctid FROM %s AS r WHERE %s ORDER BY %s', records, condition, key);
-END
-$function$;
-COMMENT ON FUNCTION @extschema@.idempotency_places_by_index(regclass, text, text) IS
-    'Internal: row identifiers that a scan of the index finds, for verify_idempotency()';
-
--- The SQL edition has its own version.
-CREATE FUNCTION @extschema@.idempotency_grant_tables(OUT records regclass, OUT key text, OUT is_scanned bool)
-RETURNS SETOF record
-LANGUAGE sql STABLE PARALLEL SAFE ROWS 2
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    VALUES ('@extschema@.idempotency_grant'::regclass, 'role, access', true),
-           ('@extschema@.idempotency_grant_change'::regclass, 'role', false);
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_grant_tables() IS
-    'Internal: tables that store grants, with their primary keys, for verify_idempotency()';
-
--- The SQL edition has its own version.
-CREATE FUNCTION @extschema@.idempotency_installation_problems()
-RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
-LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    WITH held AS MATERIALIZED (
-        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
-    ), incomplete AS MATERIALIZED (
-        SELECT DISTINCT d.role, d.access
-          FROM (SELECT g.role::oid, l.access, l.privilege
-                  FROM @extschema@.idempotency_grant AS g
-                  JOIN @extschema@.idempotency_privilege() AS l ON l.access = g.access
-                -- Unlike an anti-join, EXCEPT never becomes a nested loop when the table has no statistics.
-                EXCEPT
-                SELECT h.grantee, l.access, l.privilege
-                  FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
-    )
-    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
-    SELECT 'idempotency_grant',
-           concat('the role lacks privileges that the grant gives',
-                  -- A superuser's plain restore takes the tables, and leaves the other roles without any privilege.
-                  -- idempotency_sync_grants() would then remove this row, but leave the former owner without access.
-                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper)
-                                    AND r.oid NOT IN (SELECT h.grantee FROM held AS h))
-                       THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
-                            'idempotency_sync_grants()'
-                       END),
-           count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
-      FROM incomplete AS g
-      JOIN pg_roles AS r ON r.oid = g.role
-      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
-    HAVING count(*) > 0
-    UNION ALL
-    -- Without these triggers, open sessions keep their cached grants and contracts. A plain ENABLE TRIGGER is not
-    -- enough for changes that arrive by logical replication.
-    SELECT c.relname::text, format('trigger "%s" is %s', t.tgname,
-               CASE t.tgenabled WHEN 'D' THEN 'disabled' ELSE 'not set to ENABLE ALWAYS' END), NULL,
-           format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I;', c.oid::regclass, t.tgname)
-      FROM pg_extension AS e
-      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
-      JOIN pg_trigger AS t ON t.tgrelid = c.oid
-     WHERE e.extname = 'idempotency' AND t.tgenabled <> 'A'
-       AND t.tgname ~ '^idempotency_(grant|contract)_(changed|truncated|change_received)$'
-    UNION ALL
-    -- ALTER EXTENSION DROP TABLE removes the table from the configuration tables, whose rows are dumped.
-    SELECT c.relname::text, 'pg_dump leaves its rows out', NULL,
-           -- The rows of a partitioned table are dumped with its partitions.
-           CASE WHEN c.relkind = 'r' THEN format(
-               'UPDATE pg_extension SET extconfig = array_append(extconfig, %L::regclass::oid), '
-               'extcondition = array_append(extcondition, '''') WHERE extname = ''idempotency'';', c.oid::regclass) END
-      FROM pg_extension AS e
-      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
-     WHERE e.extname = 'idempotency'
-       AND c.relname = ANY (ARRAY[
-               'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
-               'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
-               'operation_contract'])
-       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')));
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
-    'Internal: missing privileges, disabled triggers, and tables whose rows are not dumped, for verify_idempotency()';
-
+-- An operator calls this function after a restore, an update or a manual change, to find damage that would break the
+-- guarantees. The CTEs are lists of what to check:
+--
+--   whole    the tables whose rows are checked, with the columns of their primary keys
+--   rule     the ways in which a row r of such a table can be invalid, as SQL conditions, numbered by n
+--   indexed  the indexes to check, each with its columns and its predicate
+--   keyed    all tables that must have a primary key
+--   part     the statements that restore a missing index or constraint
+--
+-- The main query is a UNION ALL of five checks: invalid rows and duplicate keys, incomplete indexes, changed table
+-- definitions, the installation, and unsafe trigger functions. Each check returns the columns that the alias p names at
+-- the end. It identifies its table either by OID, in records, or by name. The check's number and n only sort the
+-- result.
 -- Both editions.
 CREATE FUNCTION @extschema@.verify_idempotency() RETURNS TABLE (
     table_name text,
@@ -250,7 +75,9 @@ BEGIN ATOMIC
                ('@extschema@.idempotency_record'::regclass, 3, 'reserved and never finished',
                 'r.state = ''pending'' AND r.attempt IS NULL AND r.token IS NULL AND r.lease_until IS NULL'),
                ('@extschema@.idempotency_record'::regclass, 4, 'an attempt lacks its number, token or lease',
-                -- A released attempt has no token, even after its outcome has become unknown.
+                -- A pending attempt needs all three; with none, rule 3 applies. An unknown one needs no token. A
+                -- released attempt, whose lease is -infinity, is exempt: it has no token, even after its outcome has
+                -- become unknown.
                 '(r.state = ''unknown'' AND num_nulls(r.attempt, r.lease_until) > 0 '
                 'OR r.state = ''pending'' AND num_nulls(r.attempt, r.token, r.lease_until) IN (1, 2)) '
                 'AND r.lease_until IS DISTINCT FROM ''-infinity'''),
@@ -277,6 +104,7 @@ BEGIN ATOMIC
                ('@extschema@.idempotency_grant'::regclass, 1, 'a required column is NULL',
                 'r.role IS NULL OR r.access IS NULL')
     ), indexed (records, key, condition, index) AS (
+        -- The index of each primary key (contype p), and the partial index of unfinished attempts.
         SELECT w.records, w.key, 'true', c.conindid::regclass
           FROM whole AS w
           JOIN pg_constraint AS c ON c.conrelid = w.records AND c.contype = 'p'
@@ -297,11 +125,12 @@ BEGIN ATOMIC
                        ('@extschema@.idempotency_provider_secret'::regclass, 'only_one')) AS k (records, key)
           JOIN pg_class AS c ON c.oid = k.records
     ), part (change, definition) AS (
-        -- Statements that restore a missing constraint or index. A primary key includes its index.
+        -- change is the text by which idempotency_table_changes() reports the loss. A primary key includes its index.
         SELECT format('index "%s_pkey" is missing', k.name),
                format('ALTER TABLE %s ADD CONSTRAINT %s_pkey PRIMARY KEY (%s);', k.records, k.name, k.key)
           FROM keyed AS k
         UNION ALL
+        -- In each definition, the first %s is the table, and any second one is the referenced table account.
         SELECT v.change, format(v.definition, v.records, '@extschema@.account'::regclass)
           FROM (VALUES
             ('index "idempotency_record_unfinished_idx" is missing', '@extschema@.idempotency_record'::regclass,
@@ -321,6 +150,8 @@ BEGIN ATOMIC
                ) AS v (change, records, definition)
     )
     SELECT COALESCE(c.relname::text, p.table_name), p.problem, p.rows, p.next_statement
+      -- Check 1: invalid rows. idempotency_count_rows() returns a count for each rule and then the number of duplicate
+      -- keys. ROWS FROM pairs the counts with the rules, so that the last count has a NULL problem.
       FROM (SELECT w.records, 1, f.n, COALESCE(f.problem, 'duplicate keys'), f.rows,
                    CASE WHEN f.problem IS NULL
                         THEN format('SET enable_indexscan = off; SET enable_indexonlyscan = off; SELECT %1$s, count(*) '
@@ -336,10 +167,14 @@ BEGIN ATOMIC
                        unnest(a.conditions)) WITH ORDINALITY AS f (rows, problem, condition, n)
              WHERE f.rows > 0
             UNION ALL
+            -- Check 2: rows that a scan of the table finds, but a scan of the index does not.
             SELECT i.records, 2, 1, format('index %s lacks entries for existing rows', i.index), m.rows,
                    format('REINDEX INDEX CONCURRENTLY %s;', i.index), NULL
               FROM indexed AS i
              CROSS JOIN LATERAL (
+                   -- The query is a template, in which idempotency_query_shards() replaces %1$L with the name of the
+                   -- table or of each shard. So that placeholder, and any % in the schema's name, is written with %%
+                   -- here. The other placeholders are the schema, the index's predicate and its columns.
                    SELECT sum(n)::int8
                      FROM pg_extension AS e, @extschema@.idempotency_query_shards(i.records, format(
                               'SELECT pg_catalog.count(*) FROM (SELECT * FROM %1$s.idempotency_places_by_table('
@@ -350,11 +185,13 @@ BEGIN ATOMIC
                     WHERE e.extname = 'idempotency') AS m (rows)
              WHERE m.rows > 0
             UNION ALL
-            -- These checks find each table by name, because the installed table may have been renamed and replaced. The
-            -- checks above use the installed table.
+            -- Check 3: changed definitions and missing primary keys. idempotency_table_changes() finds each table by
+            -- name, because the installed table may have been renamed and replaced. The checks above use the installed
+            -- table.
             SELECT NULL, 3, 1, t.change, NULL, m.definition, t.table_name
               FROM (SELECT c.table_name, c.change FROM @extschema@.idempotency_table_changes() AS c
-                     -- These changes are expected on Citus.
+                     -- These changes are expected on Citus: a distributed table has a numbered TRUNCATE trigger, and
+                     -- processed_message loses its foreign key.
                      WHERE c.change <> 'extension "citus" is installed'
                        AND NOT (c.change ~ '^(trigger "truncate_trigger_[0-9]+" was added|'
                                            'constraint "processed_message_account_id_fkey" is missing)$'
@@ -367,11 +204,12 @@ BEGIN ATOMIC
                                         WHERE c.conrelid = k.records AND c.contype = 'p')) AS t
               LEFT JOIN part AS m ON m.change = t.change
             UNION ALL
+            -- Check 4: the installation, which differs between the editions.
             SELECT NULL, 4, 1, i.problem, i.rows, i.next_statement, i.table_name
               FROM @extschema@.idempotency_installation_problems() AS i
             UNION ALL
-            -- Unless pg_temp is listed, it is searched first, so a trigger that runs as the owner could use a caller's
-            -- temporary table.
+            -- Check 5: trigger functions that set a search_path which does not end with pg_temp. Unless pg_temp is
+            -- listed, it is searched first, so a trigger that runs as the owner could use a caller's temporary table.
             SELECT w.records, 5, 1,
                    format('search_path of trigger function %s does not end with pg_temp', f.oid::regprocedure), NULL,
                    format('ALTER FUNCTION %s SET search_path = %s;', f.oid::regprocedure,
@@ -380,9 +218,11 @@ BEGIN ATOMIC
               JOIN pg_proc AS f ON f.oid IN (SELECT t.tgfoid FROM pg_trigger AS t WHERE t.tgrelid = w.records)
               JOIN unnest(f.proconfig) AS setting ON starts_with(setting, 'search_path=')
              CROSS JOIN LATERAL (
+                       -- others is the path without pg_temp. The path is safe if its first pg_temp is its last entry.
                        SELECT string_agg(e.name[1], ', ' ORDER BY e.n) FILTER (WHERE NOT is_temp AND e.name[1] <> '""'),
                               min(e.n) FILTER (WHERE is_temp) = max(e.n)
-                         -- The quoted or unquoted schema names after the prefix search_path=.
+                         -- The path starts at character 13, after search_path=. The pattern matches each schema's name:
+                         -- either quoted, perhaps with doubled quotes, or up to a comma or space.
                          FROM regexp_matches(substr(setting, 13), '(?:"[^"]*")+|[^,[:space:]]+', 'g')
                                   WITH ORDINALITY AS e (name, n),
                               LATERAL (SELECT lower(e.name[1]) = 'pg_temp' OR e.name[1] = '"pg_temp"') AS t (is_temp)

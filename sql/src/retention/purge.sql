@@ -44,33 +44,44 @@ COMMENT ON INDEX @extschema@.idempotency_purge_state_pkey IS 'Used to look up th
 COMMENT ON TRIGGER idempotency_purge_state_replicated ON @extschema@.idempotency_purge_state IS
     'Skips replicated rows: block numbers are those of this server';
 
+-- Each transaction that commits late adds a row to idempotency_late_transaction, so that the retention of its records
+-- counts from its commit, seen_at. Each round of purging calls this function to keep that table small:
+--
+-- 1. candidate assigns the rows to slots of time by seen_at. Older rows get wider slots.
+-- 2. locked selects the rows to change: those that share a slot, those that are too old to matter, and those of
+--    prepared transactions, which have no seen_at yet. Such a row is visible only once its transaction has committed.
+-- 3. part deletes these rows, and the INSERT writes one merged row per slot, leaving out the rows that are too old.
+--
+-- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
+-- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
 CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
-    -- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
+    -- retained_from is the current time less the longest retention.
     WITH horizon (now, retained_from) AS MATERIALIZED (
         SELECT clock_timestamp(), min(e.expired_before) FROM @extschema@.idempotency_expiry() AS e
     ), candidate AS (
-        -- Rows are merged within a slot of time. Its width is an hour times a power of two, so that slots nest and the
-        -- delays of successive merges do not add up. The width is at most 1/32 of the row's age, and at most an hour
-        -- while a retention has not passed. Committed prepared transactions have no time yet, and share a NULL slot.
+        -- Rows without seen_at share the NULL slot. A row from before 0.5.0 has only IDs, and no start time.
         SELECT l.ctid AS place, l.seen_at IS NULL AS is_unseen,
                -- Keep a row for at least a year, in case a retention is later set or extended.
                l.seen_at < LEAST(h.retained_from, h.now - '1 year'::interval) IS TRUE AS is_expired,
                floor(date_part('epoch', l.seen_at) / w.width) * w.width AS slot,
-               -- IDs wrap around at 2^32, so no range may span more than half of them.
+               -- IDs wrap around at 2^32, so no range may span more than half of them. The top bit of an ID selects its
+               -- half, and only rows of the same half are merged.
                l.transaction_id::text::int8 >> 31 AS half, l.started_at IS NULL AS has_only_ids
           FROM horizon AS h, @extschema@.idempotency_late_transaction AS l,
+               -- A slot's width in seconds is an hour times a power of two, so that slots nest and the delays of
+               -- successive merges do not add up. It is the largest such width within 1/32 of the row's age, but at
+               -- most 2^0 hours until the longest retention has passed, and 2^10 hours afterward.
                LATERAL (SELECT 3600 * 2 ^ LEAST(
                             floor(ln(GREATEST(date_part('epoch', h.now) - date_part('epoch', l.seen_at), 1) / 32 / 3600)
                                   / ln(2::float8)),
                             CASE WHEN l.seen_at >= h.retained_from THEN 0 ELSE 10 END)) AS w (width)
          WHERE l.seen_at IS NULL OR l.seen_at < h.now - '10 minutes'::interval
-         -- Bounds the duration of the statement, so that a backlog cannot make every purge time out. A row takes about
-         -- 10 microseconds. Later rounds merge the rest.
-         -- At 20000 rows per second of statement_timeout, the statement uses about a fifth of that timeout.
+         -- A backlog must not make every purge time out, so leave the rest to later rounds. A row takes about 10
+         -- microseconds, so 20000 rows per second of statement_timeout use about a fifth of that timeout. Without a
+         -- timeout, NULLIF leaves the limit of a million rows.
          LIMIT LEAST(1000000, 20000 * NULLIF(date_part('epoch', current_setting('statement_timeout')::interval), 0))
     ), locked AS MATERIALIZED (
         -- Rows that another purge has locked are skipped, and stay in force until it commits.
@@ -88,6 +99,8 @@ BEGIN ATOMIC
     )
     INSERT INTO @extschema@.idempotency_late_transaction
            (transaction_id, last_transaction_id, started_at, seen_at, ignores_range)
+    -- The prepared transactions get the current time as seen_at. If periods were merged, the range of IDs also covers
+    -- many unrelated transactions, so ignores_range makes a purge match the row by its period instead.
     SELECT min(p.first)::text::xid, NULLIF(max(p.last), min(p.first))::text::xid, min(p.started_at),
            COALESCE(max(p.seen_at), clock_timestamp()), p.slot IS NOT NULL AND NOT p.has_only_ids
       FROM part AS p WHERE NOT p.is_expired GROUP BY p.slot, p.half, p.has_only_ids;
@@ -95,6 +108,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS
     'Internal: merges and deletes rows of idempotency_late_transaction, without waiting';
 
+-- A purge calls this function before each round, which is one pass over all record tables. The first statement makes
+-- idempotency_purge_state list exactly the current tables, or their leaf partitions, and deletes the summaries of any
+-- others. The second compacts the late transactions, and the third returns the new round's number.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -130,6 +146,9 @@ AS 'MODULE_PATHNAME', 'idempotency_offer_processor_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_offer_processor() IS
     'Internal: pauses a long purge for a moment, so that other sessions can run';
 
+-- Runs the query that idempotency_summarize_blocks() has built, because a function in SQL cannot execute one. columns
+-- is the select list: a record's operation, its state, and min() of its completion time. condition selects the blocks.
+-- Both refer to the table records as r.
 CREATE FUNCTION @extschema@.idempotency_oldest_records(
     records regclass,
     columns text,
@@ -146,6 +165,15 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text) IS
     'Internal: earliest completion time for each operation and state, for idempotency_summarize_blocks()';
 
+-- A purge calls this function after it has read the table or partition records from start_block up to end_block. For
+-- each range of 128 blocks that the purge has now completed, it stores a summary: the time until which no record in the
+-- range can be due. Later rounds skip the range until then.
+--
+-- 1. source builds the select list that reads a record's operation, state and completion time from this table.
+-- 2. contract has the retentions of the operations that the table can hold.
+-- 3. summary reads each range, and computes the earliest time at which one of its records is due.
+--
+-- Times are seconds since the epoch, because a retention may exceed the range of timestamptz.
 CREATE FUNCTION @extschema@.idempotency_summarize_blocks(
     records regclass,
     start_block int8,
@@ -154,7 +182,6 @@ CREATE FUNCTION @extschema@.idempotency_summarize_blocks(
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Times are seconds since the epoch, because a retention may exceed the range of timestamptz.
     WITH source AS MATERIALIZED (
         SELECT t.built_in, c.relnamespace::regnamespace AS schema, @extschema@.idempotency_retentions() AS retentions,
                format('%s::text, %s, min(r.%I)', COALESCE(quote_literal(t.built_in), 'r.operation'),
@@ -165,12 +192,15 @@ BEGIN ATOMIC
     ), contract AS MATERIALIZED (
         SELECT c.key AS operation, (c.value ->> 0)::float8 AS retention, (c.value ->> 1)::float8 AS tombstone_retention
           FROM source AS s, jsonb_each(s.retentions) AS c
+         -- A built-in operation has a dedicated table. For idempotency_record, which has all others, built_in is NULL.
          WHERE COALESCE(c.key = s.built_in, c.key <> ALL (SELECT @extschema@.idempotency_built_in_operations()))
     ), summary AS MATERIALIZED (
         SELECT b.block, LEAST(
                    -- A record that is finished after this snapshot is not due before the shortest retention has passed.
-                   -- The limit of one day covers rows that are written with plain SQL or by logical replication.
+                   -- The limit of 86400 seconds, one day, covers rows that plain SQL or logical replication writes.
                    (SELECT date_part('epoch', now()) + LEAST(86400, min(c.retention)) FROM contract AS c),
+                   -- The first existing record to become due. A tombstone is due after both retentions. The condition
+                   -- selects the range by ctid, and its function call only lets other sessions run during the scan.
                    (SELECT min(date_part('epoch', o.completed_at) + c.retention
                                + CASE WHEN o.state = 'gone' THEN c.tombstone_retention ELSE 0 END)
                       FROM @extschema@.idempotency_oldest_records(records, s.columns, format(
@@ -178,7 +208,7 @@ BEGIN ATOMIC
                                b.block, b.block + 128, s.schema)) AS o
                       JOIN contract AS c ON c.operation = o.operation
                      WHERE o.state <> ALL (ARRAY['pending', 'unknown']))) AS due_at
-          -- A summary covers a range of 128 blocks that starts at a multiple of 128.
+          -- A range starts at a multiple of 128, to which the integer division rounds down.
           FROM source AS s, generate_series(start_block / 128 * 128, end_block - 128, 128) AS b (block)
     )
     INSERT INTO @extschema@.idempotency_purge_summary (relation, first_block, valid_during, fingerprint)
@@ -224,10 +254,12 @@ COMMENT ON FUNCTION @extschema@.reset_purge_summaries() IS
     'Makes the next purge read all blocks, for example after records were inserted or changed with plain SQL. Errors: '
     '42501 not granted';
 
+-- idempotency_purge_state includes the skipped blocks in blocks_total and blocks_read. This view subtracts them, so
+-- that both columns count only the blocks that the round has to read.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_purge_progress WITH (security_barrier) AS
     SELECT p.relation::text AS table_name, p.started_at, p.finished_at,
-           -- Sessions that still run the 0.2.0 library do not reset blocks_skipped.
+           -- The difference can be negative: a session with the library of 0.2.0 does not reset blocks_skipped.
            GREATEST(p.blocks_total - p.blocks_skipped, 0) AS blocks_total,
            GREATEST(p.blocks_read - p.blocks_skipped, 0) AS blocks_read,
            p.records_purged, p.blocks_skipped

@@ -32,12 +32,15 @@ COMMENT ON INDEX @extschema@.idempotency_purge_summary_key IS 'Used to find the 
 COMMENT ON TRIGGER idempotency_purge_summary_replicated ON @extschema@.idempotency_purge_summary IS
     'Skips replicated rows: block numbers are those of this server';
 
+-- An import writes records with past times, which can be due in a range that a summary lets the purge skip. So imports,
+-- like reset_purge_summaries(), call this function. It inserts a marker, a row without first_block, for the named table
+-- or for each of its leaf partitions. The next round finds the marker, and deletes all summaries of that table.
 CREATE FUNCTION @extschema@.idempotency_reset_summaries(table_name text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    -- Insert a marker that invalidates the summaries. Deleting them would wait for a running purge, and would miss
-    -- those that it writes before this transaction commits.
+    -- Deleting the summaries here would wait for a running purge, and would miss those that it writes before this
+    -- transaction commits. The row s of pg_class only supplies the extension's schema.
     INSERT INTO @extschema@.idempotency_purge_summary (relation)
     SELECT COALESCE(p.relid, c.oid)
       FROM pg_class AS s
@@ -48,6 +51,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_reset_summaries(text) IS
     'Internal: makes the next purge read a whole table, after records were written with past times';
 
+-- Returns an object such as {"pay:v1": [86400, null]}, which maps each operation to its retention and its tombstone
+-- retention. As one value, the retentions can be hashed into a summary's fingerprint.
 CREATE FUNCTION @extschema@.idempotency_retentions() RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -60,6 +65,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_retentions() IS
     'Internal: retention and tombstone retention in seconds, for each operation that has a retention';
 
+-- A summary is valid only for the retentions and the block numbers for which it was computed. So this function hashes
+-- the result of idempotency_retentions(), with the table's file number as the seed. A rewrite, such as VACUUM FULL,
+-- moves the records to other blocks and also changes that number.
 CREATE FUNCTION @extschema@.idempotency_summary_fingerprint(records regclass, retentions jsonb) RETURNS int8
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -69,6 +77,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_summary_fingerprint(regclass, jsonb) IS
     'Internal: hash that changes when a retention changes or the table is rewritten';
 
+-- A purge calls this function when a round reaches the table or partition records. A summary is deleted if its period
+-- has ended, or if the retentions or the table's file have changed. If idempotency_reset_summaries() has left a marker,
+-- which is a row without first_block, all rows of the table are deleted, including the marker.
 CREATE FUNCTION @extschema@.idempotency_expire_summaries(records regclass) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -84,18 +95,28 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_expire_summaries(regclass) IS
     'Internal: deletes the summaries of a table that are no longer valid, at the start of a round';
 
+-- When a purge turns a record into a tombstone, the new row version can land in any block. That block's summary does
+-- not account for it, and could make later rounds skip the tombstone when it is due. So the purge passes the ctids of
+-- its new tombstones to this function. With NULL, it does nothing.
 CREATE FUNCTION @extschema@.idempotency_drop_summaries(records regclass, tombstones tid[]) RETURNS void
 LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     DELETE FROM @extschema@.idempotency_purge_summary AS s
      WHERE s.relation = records
+       -- A tid has no accessor for its block, but its text (block,item) is also a valid point. The integer division
+       -- rounds the block down to the start of its range of 128 blocks.
        AND s.first_block = ANY (ARRAY(SELECT DISTINCT (t::text::point)[0]::int8 / 128 * 128
                                         FROM unnest(tombstones) AS t));
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_drop_summaries(regclass, tid[]) IS
     'Internal: deletes the summaries of the ranges into which a purge has written tombstones';
 
+-- Before each batch, a purge passes the blocks that it has yet to read, and this function narrows them to the first
+-- stretch that no summary covers. A summary covers a range of 128 blocks that starts at a multiple of 128.
+--
+-- The new start, f.block, is in the first range without a summary. The new end is the start of the next range that has
+-- one. If all ranges have a summary, both results are end_block.
 CREATE FUNCTION @extschema@.idempotency_next_blocks(
     records regclass,
     INOUT start_block int8,
@@ -111,6 +132,7 @@ BEGIN ATOMIC
                               WHERE s.relation = records AND s.first_block > f.block ORDER BY s.first_block LIMIT 1))
       FROM COALESCE((SELECT GREATEST(r.block, start_block)
                        FROM (SELECT generate_series(start_block / 128 * 128, end_block - 1, 128)) AS r (block)
+                      -- Unlike NOT EXISTS, this cannot become a join, so the ranges are tried in order.
                       WHERE (SELECT true FROM @extschema@.idempotency_purge_summary AS s
                               WHERE s.relation = records AND s.first_block = r.block) IS NULL
                       LIMIT 1), end_block) AS f (block);

@@ -1,5 +1,15 @@
 -- Deletes one key, so that its request or message can be processed again. Both editions share this function.
 
+-- The tables' owner calls this function to have a request or message performed again, which the key would prevent.
+--
+-- 1. It requires the owner, and looks up the key's state. An unfinished or abandoned key is rejected.
+-- 2. It selects the operation's row of idempotency_record_tables(). That is the row whose built_in equals the operation
+--    or, failing that, the row of idempotency_record, whose built_in is NULL.
+-- 3. It deletes the record and any history of attempts, and writes the reset to the server log.
+--
+-- That row's fragment is_request takes the scope, account, operation and key as $1 to $4. A debit's scope is its
+-- account. Variables take the arguments' collation, so replace() gets COLLATE "C": it can reject a nondeterministic
+-- collation.
 -- Both editions.
 CREATE FUNCTION @extschema@.reset_request(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000

@@ -1,4 +1,4 @@
--- Retention of records, tombstones, and erasure on request. idempotency_fate() has the rule for finished records.
+-- Retention of records and tombstones. idempotency_fate() has the rule for finished records.
 
 -- The SQL edition has its own version.
 CREATE TABLE @extschema@.idempotency_late_transaction (
@@ -48,9 +48,14 @@ COMMENT ON INDEX @extschema@.idempotency_late_transaction_period_idx IS
 COMMENT ON TRIGGER idempotency_late_transaction_replicated ON @extschema@.idempotency_late_transaction IS
     'Skips replicated rows: transaction IDs are those of this server';
 
+-- The rule by which every purge treats a finished record. expired_before is the current time less the retention, and
+-- forgotten_before is earlier by the tombstone retention, or NULL without one. A record that finished before
+-- expired_before becomes a tombstone, which has the state gone, or is deleted if there is no tombstone retention. A
+-- record or tombstone that finished before forgotten_before is deleted.
+--
 -- An abandoned key leaves a tombstone even without a tombstone retention, because abandon_request() has promised to
--- reject it. The verdict abandoned makes no such promise, so the purge deletes those records instead. It recognizes
--- them by the note of the event abandoned, which only reconcile_attempt() writes.
+-- reject it. The verdict abandoned of reconcile_attempt() makes no such promise, so the callers delete those records
+-- instead. They recognize them by the history's event abandoned, which has a note only after a verdict.
 --
 -- This function has no SET clause, so that the planner can inline it.
 -- Both editions.
@@ -73,14 +78,15 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_fate(text, timestamptz, timestamptz, timestamptz) IS
     'Internal: what a purge does with a record: deleted; gone, which leaves a tombstone; NULL, nothing';
 
--- This function has no SET clause, so that the planner can inline it.
+-- Returns the time before which a record must have finished to have expired. For the expiry of a tombstone, pass the
+-- tombstone retention as more. This function has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_before(retention interval, more interval DEFAULT '0') RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
 BEGIN ATOMIC
-    -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. A
-    -- retention that is not positive or exceeds the range of timestamptz counts as infinite.
-    -- That range begins in 4713 BC, a little more than 2e11 seconds ago.
+    -- Compute in seconds, so that the length of a day or month depends neither on the date nor on the time zone. The
+    -- result -infinity lets nothing expire. It is returned for an invalid retention, and for one that reaches back 2e11
+    -- seconds, about 6,300 years, because the range of timestamptz begins only a little earlier, in 4713 BC.
     SELECT CASE WHEN retention IS NULL OR more IS NULL THEN NULL
                 WHEN date_part('epoch', retention) <= 0 OR date_part('epoch', more) < 0
                   OR date_part('epoch', retention) + date_part('epoch', more) >= 2e11 THEN '-infinity'
@@ -90,6 +96,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_before(interval, interval) IS
     'Internal: current time less one or two retentions; NULL if one of them is NULL';
 
+-- An operation's records have expired if they finished before expired_before, and its tombstones if they finished
+-- before forgotten_before, which is NULL without a tombstone retention. A contract with an interval that is not
+-- positive is left out, so that its records are not purged; verify_idempotency() reports it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_expiry(
     OUT operation text,
@@ -108,6 +117,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_expiry() IS
     'Internal: for each operation with a retention, the times that idempotency_fate() compares records with';
 
+-- Applies idempotency_fate() to one record, with its operation's current retentions. The result is false for an
+-- operation without a retention. Late commits are not looked up: retention counts from completed_at as given.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_is_expired(
     operation text,
@@ -126,8 +137,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_is_expired(text, text, timestamptz) IS
     'Internal: whether a purge would delete a record now, or leave a tombstone of it';
 
--- The tables of built-in operations have no state column, so the next three functions derive the state as src/record
--- does. They have no SET clause, so that the planner can inline them.
+-- request_result has no state column, so JSON null in its two columns encodes the state, as in src/record/debit.rs. A
+-- debit with a request is pending until it has a response. An abandoned key has neither, and a tombstone has no request
+-- but the response "gone". This function has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_debit_state(request jsonb, response jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -139,6 +151,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_debit_state(jsonb, jsonb) IS
     'Internal: state of a record in request_result';
 
+-- processed_message has no state column. Valid amounts are positive, so zero marks a tombstone, as in
+-- src/record/credit.rs. This function has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_credit_state(amount int8) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -148,6 +162,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_credit_state(int8) IS
     'Internal: state of a record in processed_message';
 
+-- accepted_message has no state column, so JSON null in comparison marks a row that is not an accepted message, as in
+-- src/record/message.rs. Such a row is an abandoned ID if message is SQL NULL, and otherwise a tombstone. This function
+-- has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_acceptance_state(message jsonb, comparison jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -158,9 +175,18 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_acceptance_state(jsonb, jsonb) IS
     'Internal: state of a record in accepted_message';
 
--- SQL fragments from which purging and erasure build their statements for each table. In the fragments, r is the
--- record, t is the contract of its operation, and {schema} is the extension's schema. $1 to $4 are the scope, account,
--- operation and request key to erase. Erasure applies the assignments in erase, or those in mark_gone if erase is NULL.
+-- The four record tables have different columns, so purging, erasure and reset_request() build their statements from
+-- the SQL fragments that this function returns, one row per table:
+--
+--   built_in         the table's only operation; NULL for idempotency_record, which holds all the others
+--   is_of_operation  the condition that record r belongs to the operation of contract t
+--   state            an expression for the state of r; the caller replaces {schema} with the extension's schema
+--   completed_at     the name of the column from which retention counts
+--   mark_gone        the assignments that turn a record into a tombstone
+--   is_of_scope      the condition that r belongs to scope $1 or account $2
+--   is_request       the condition that r has that scope or account, operation $3 and request key $4
+--   erase            the assignments that erase a message's content; if NULL, erasure uses mark_gone
+--   is_erased        the condition that erase has already been applied to r
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_record_tables(
     OUT table_name text,
@@ -178,6 +204,8 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE ROWS 4
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     VALUES (
+        -- Each row lists table_name, built_in and is_of_operation; then state, completed_at, mark_gone, is_of_scope and
+        -- is_request, each on a new line; and then erase and is_erased.
         'request_result', 'debit:v1', 'r.operation OPERATOR(pg_catalog.=) t.operation',
         '{schema}.idempotency_debit_state(r.request, r.response)',
         'created_at',
@@ -221,127 +249,3 @@ BEGIN ATOMIC
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_record_tables() IS
     'Internal: tables that hold records, and the SQL by which they are purged and erased';
-
--- Both editions.
-CREATE FUNCTION @extschema@.idempotency_forget_rows(
-    scope text,
-    account_id int8,
-    operation text DEFAULT NULL,
-    request_key text DEFAULT NULL
-) RETURNS int8
-LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
-SET DateStyle = ISO
-AS $function$
-DECLARE
-    schema CONSTANT pg_catalog.text := (
-        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
-         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
-    records record;
-    which pg_catalog.text;
-    forgotten pg_catalog.int8 := 0;
-    changed pg_catalog.int8;
-    is_open pg_catalog.bool;
-BEGIN
-    FOR records IN EXECUTE pg_catalog.format($$
-        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
-         WHERE $1 IS NULL
-            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
-                                                 WHERE o OPERATOR(pg_catalog.=) $1)
-        $$, schema) USING operation
-    LOOP
-        records.state := pg_catalog.replace(records.state, '{schema}', schema);
-        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
-        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
-        -- attempt.
-        EXECUTE pg_catalog.format($$
-            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
-             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
-            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
-                records.is_erased, records.state,
-            CASE WHEN records.built_in IS NULL
-                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
-                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
-          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
-        GET DIAGNOSTICS changed = ROW_COUNT;
-        forgotten := forgotten + changed;
-        IF records.built_in IS NULL THEN
-            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
-            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
-            EXECUTE format($$
-                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
-                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
-                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
-                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
-                          FROM %1$s.idempotency_attempt_history AS h
-                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
-                $$, schema, which, records.mark_gone)
-              USING scope, account_id, operation, request_key, clock_timestamp();
-            GET DIAGNOSTICS changed = ROW_COUNT;
-            forgotten := forgotten + changed;
-            -- The record's condition also works on the history table, whose key columns have the same names.
-            EXECUTE pg_catalog.format($$
-                DELETE FROM %1$s.idempotency_attempt_history AS r
-                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
-                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
-                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
-                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
-                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
-                $$, schema, which) USING scope, account_id, operation, request_key;
-        END IF;
-        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
-        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
-        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
-            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
-                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
-                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
-                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
-             WHERE (t.name = records.table_name OR records.built_in IS NULL)
-               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
-        THEN
-            RAISE serialization_failure USING
-                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
-                HINT = 'Retry the transaction.';
-        END IF;
-        EXECUTE pg_catalog.format($$
-            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
-                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
-            $$, schema, records.table_name, which, records.state)
-           INTO is_open USING scope, account_id, operation, request_key;
-        IF is_open THEN
-            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
-              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
-                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
-                         ELSE 'request is not finished' END,
-                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
-                    'reconcile_attempt() with verdict completed or refused.',
-                    'idempotency_wrong_state';
-        END IF;
-    END LOOP;
-    RETURN forgotten;
-END
-$function$;
-COMMENT ON FUNCTION @extschema@.idempotency_forget_rows(text, int8, text, text) IS
-    'Internal: erases requests and responses, for forget_request() and forget_scope()';
-
-CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
-LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
-AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
-COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
-    'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
-    'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
-    '40001 table rewritten, 42501 scope not granted';
-
-CREATE FUNCTION @extschema@.forget_request(
-    scope text,
-    operation text,
-    request_key text
-) RETURNS bool
-LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
-AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
-COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
-    'Erases a stored request and its response, and returns whether there was one. A request leaves a tombstone, which '
-    'rejects retries until any tombstone_retention has passed. A message''s retention starts again; after its purge, '
-    'a redelivery is applied again. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
-    'scope not granted, 55000 not finished';

@@ -8,14 +8,16 @@ pub const BALANCE: Template = (
     &[Bigint],
 );
 
-/// The query of a foreign key's check, which also stops at the first row.
+/// Locks account $1 against deletion, and returns its balance. This is the query with which the server checks a foreign
+/// key, so it takes the same lock and also stops at the first row.
 pub const LOCK_KEY: Template = (
     "SELECT balance FROM ONLY {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1
       LIMIT 1 FOR KEY SHARE",
     &[Bigint],
 );
 
-/// Returns no row if the account is missing or its balance is insufficient.
+/// Subtracts $2 from account $1, and returns the new balance. Returns no row if the account is missing or its balance
+/// is insufficient.
 pub const DEBIT: Template = (
     "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.-) $2
       WHERE account_id OPERATOR(pg_catalog.=) $1 AND balance OPERATOR(pg_catalog.>=) $2
@@ -23,6 +25,7 @@ pub const DEBIT: Template = (
     &[Bigint, Bigint],
 );
 
+/// Adds $2 to account $1, and returns the new balance. Returns no row if the account is missing.
 pub const CREDIT: Template = (
     "UPDATE {schema}.account SET balance = balance OPERATOR(pg_catalog.+) $2
       WHERE account_id OPERATOR(pg_catalog.=) $1 RETURNING balance",

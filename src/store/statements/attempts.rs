@@ -21,6 +21,8 @@ pub enum AttemptAction {
     CreateSecret,
 }
 
+/// Returns the text and the parameter types of an action's statement. In a statement on one attempt, $1 to $3 are its
+/// scope, operation and request key.
 pub fn statement(action: AttemptAction) -> Template {
     match action {
         AttemptAction::Find => (
@@ -44,9 +46,10 @@ pub fn statement(action: AttemptAction) -> Template {
                 Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
-        // The WHERE clause detects a change since the record was read. It compares `xmin`, because reconciling a
-        // released attempt adds to its history but leaves all column values of the record unchanged. It also compares
-        // the columns, in case the table owner lacks the privilege to read `xmin`.
+        // $4 to $11 are the values that this call has read, and $12 to $25 the new ones. The WHERE clause detects a
+        // change since that read. It compares `xmin`, because reconciling a released attempt adds to its history but
+        // leaves all column values of the record unchanged. It also compares the columns, in case the table owner lacks
+        // the privilege to read `xmin`.
         AttemptAction::Change => (
             "UPDATE {schema}.idempotency_record
                 SET state = $12, response = $13, http_status = $14, sqlstate = $15, message = $16, detail = $17,
@@ -66,6 +69,8 @@ pub fn statement(action: AttemptAction) -> Template {
                 Int, Text, Text, Text, Text, Timestamp, Int, Timestamp, Uuid, Text, Json, Text,
             ],
         ),
+        // Lists up to $4 attempts whose lease ended by $1. Unless NULL, $2 selects the operation and $3 the scopes.
+        // Released attempts, whose lease is -infinity, come last, so that they cannot crowd out the expired leases.
         AttemptAction::ListStale | AttemptAction::ListStaleOnShards => (
             "SELECT scope, operation, request_key
                FROM {schema}.idempotency_record

@@ -9,7 +9,8 @@ pub const FIND_MANY: Template = (
     &[Text, Texts],
 );
 
-/// Rows are inserted in message ID order, so that two concurrent batches cannot deadlock.
+/// Inserts a batch for subscriber $1, and returns the IDs that were new. $2 to $4 are parallel arrays with one element
+/// per message. Rows are inserted in message ID order, so that two concurrent batches cannot deadlock.
 pub const RESERVE_MANY: Template = (
     "INSERT INTO {schema}.accepted_message (subscriber, message_id, message, comparison)
      SELECT $1, n.* FROM ROWS FROM (pg_catalog.unnest($2), pg_catalog.unnest($3), pg_catalog.unnest($4))
@@ -32,8 +33,8 @@ pub const FIND_POSITION: Template = (
     &[Text, Text],
 );
 
-/// The time is a parameter because Citus rejects volatile functions in DO UPDATE. The update applies only while
-/// the stored position is below $5.
+/// Accepts the positions $5 to $3 of a stream, by storing $3. Returns no row if the stored position has already reached
+/// $5. The time $4 is a parameter because Citus rejects volatile functions in DO UPDATE.
 pub const ADVANCE_POSITION: Template = (
     "INSERT INTO {schema}.accepted_position AS p (subscriber, stream, position, accepted_at)
      VALUES ($1, $2, $3, $4)

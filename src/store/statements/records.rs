@@ -63,6 +63,7 @@ pub const RESERVE_REQUEST: Template = (
     ],
 );
 
+/// Stores the response $4 in the record of a debit that this transaction has reserved.
 pub const FINISH_DEBIT: Template = (
     "UPDATE {schema}.request_result SET response = $4
       WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
@@ -70,6 +71,7 @@ pub const FINISH_DEBIT: Template = (
     &[Bigint, Text, Text, Json],
 );
 
+/// Stores the new state and the result ($4 to $11) in the record that this transaction has reserved.
 pub const FINISH_REQUEST: Template = (
     "UPDATE {schema}.idempotency_record
         SET state = $4, response = $5, http_status = $6, sqlstate = $7, message = $8, detail = $9,
@@ -81,6 +83,7 @@ pub const FINISH_REQUEST: Template = (
     ],
 );
 
+/// Like [`FINISH_REQUEST`], but changes the record only if it is in state $4, and otherwise returns no row.
 pub const TRANSITION: Template = (
     "UPDATE {schema}.idempotency_record
         SET state = $5, response = $6, http_status = $7, sqlstate = $8, message = $9, detail = $10,
@@ -93,6 +96,7 @@ pub const TRANSITION: Template = (
     ],
 );
 
+/// Deletes the record that this call has reserved, which frees its key.
 pub const DELETE_RESERVATION: Template = (
     "DELETE FROM {schema}.idempotency_record
       WHERE scope OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2

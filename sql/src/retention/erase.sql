@@ -1,0 +1,137 @@
+-- Erasure of stored requests and responses on demand, before their retention has passed.
+
+-- Erases stored requests and responses, and returns the number of erased records. The keys stay, so that a retry is
+-- still recognized. forget_scope() passes only a scope, and forget_request() also an operation and a key. account_id is
+-- the scope as an account number, if it is one. For each record table that can hold such records, the function:
+--
+-- 1. erases the finished records;
+-- 2. in idempotency_record, also erases the attempts that never called the provider, and the history of erased
+--    attempts;
+-- 3. fails if the table was rewritten after the transaction's snapshot, because that hides its records;
+-- 4. reports any unfinished record that is left: as a warning for a scope, and as an error for a single request.
+--
+-- The statements are built from the fragments of idempotency_record_tables(), in which $1 to $4 are this function's
+-- arguments. $5 is the current time.
+-- Both editions.
+CREATE FUNCTION @extschema@.idempotency_forget_rows(
+    scope text,
+    account_id int8,
+    operation text DEFAULT NULL,
+    request_key text DEFAULT NULL
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    records record;
+    which pg_catalog.text;
+    forgotten pg_catalog.int8 := 0;
+    changed pg_catalog.int8;
+    is_open pg_catalog.bool;
+BEGIN
+    FOR records IN EXECUTE pg_catalog.format($$
+        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
+         WHERE $1 IS NULL
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
+                                                 WHERE o OPERATOR(pg_catalog.=) $1)
+        $$, schema) USING operation
+    LOOP
+        records.state := pg_catalog.replace(records.state, '{schema}', schema);
+        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
+        -- attempt.
+        EXECUTE pg_catalog.format($$
+            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
+             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
+            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
+                records.is_erased, records.state,
+            CASE WHEN records.built_in IS NULL
+                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
+                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
+          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
+        GET DIAGNOSTICS changed = ROW_COUNT;
+        forgotten := forgotten + changed;
+        IF records.built_in IS NULL THEN
+            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
+            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
+            EXECUTE format($$
+                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
+                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                          FROM %1$s.idempotency_attempt_history AS h
+                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                $$, schema, which, records.mark_gone)
+              USING scope, account_id, operation, request_key, clock_timestamp();
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            forgotten := forgotten + changed;
+            -- The record's condition also works on the history table, whose key columns have the same names.
+            EXECUTE pg_catalog.format($$
+                DELETE FROM %1$s.idempotency_attempt_history AS r
+                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
+                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
+                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
+                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
+                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
+                $$, schema, which) USING scope, account_id, operation, request_key;
+        END IF;
+        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
+        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
+        EXECUTE pg_catalog.format($$
+            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
+                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
+            $$, schema, records.table_name, which, records.state)
+           INTO is_open USING scope, account_id, operation, request_key;
+        IF is_open THEN
+            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
+                         ELSE 'request is not finished' END,
+                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
+                    'reconcile_attempt() with verdict completed or refused.',
+                    'idempotency_wrong_state';
+        END IF;
+    END LOOP;
+    RETURN forgotten;
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_forget_rows(text, int8, text, text) IS
+    'Internal: erases requests and responses, for forget_request() and forget_scope()';
+
+CREATE FUNCTION @extschema@.forget_scope(scope text) RETURNS int8
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
+COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
+    'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
+    'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
+    '40001 table rewritten, 42501 scope not granted';
+
+CREATE FUNCTION @extschema@.forget_request(
+    scope text,
+    operation text,
+    request_key text
+) RETURNS bool
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000
+AS 'MODULE_PATHNAME', 'idempotency_forget_request_0_1';
+COMMENT ON FUNCTION @extschema@.forget_request(text, text, text) IS
+    'Erases a stored request and its response, and returns whether there was one. A request leaves a tombstone, which '
+    'rejects retries until any tombstone_retention has passed. A message''s retention starts again; after its purge, '
+    'a redelivery is applied again. Errors: 22023 invalid argument, 40001 table rewritten, 42501 '
+    'scope not granted, 55000 not finished';
