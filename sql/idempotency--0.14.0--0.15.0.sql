@@ -122,8 +122,272 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.14.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
+    scope text,
+    account_id int8,
+    operation text DEFAULT NULL,
+    request_key text DEFAULT NULL
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    records record;
+    has_attempts pg_catalog.bool;
+    -- Parts of the statements. The last three are expressions on a record r.
+    target pg_catalog.text;
+    record_state pg_catalog.text;
+    is_selected pg_catalog.text;
+    is_erasable pg_catalog.text;
+    forgotten pg_catalog.int8 := 0;
+    changed pg_catalog.int8;
+    has_unfinished pg_catalog.bool;
+BEGIN
+    -- A scope can have records in every table. A request is in the table of its built-in operation or, if the
+    -- operation is not built in, in idempotency_record, whose built_in is NULL.
+    FOR records IN EXECUTE format($$
+        SELECT t.* FROM %1$s.idempotency_record_tables() AS t
+         WHERE $1 IS NULL
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o WHERE o = $1)
+        $$, schema) USING operation
+    LOOP
+        has_attempts := records.built_in IS NULL;
+        target := format('%s.%I', schema, records.table_name);
+        record_state := replace(records.state, '{schema}', schema);
+        is_selected := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        is_erasable := format($$%s = ANY ('{completed,refused}') AND NOT %s$$, record_state, records.is_erased);
+        IF has_attempts THEN
+            -- An abandoned key is erased too if it still holds the data of an attempt.
+            is_erasable := is_erasable
+                || $$ OR r.state = 'abandoned' AND num_nonnulls(r.request, r.comparison, r.attempt) > 0$$;
+        END IF;
+
+        -- Step 1. The completion time is reset, so that the erased record's retention begins now.
+        EXECUTE format('UPDATE %s AS r SET %s, %I = $5 WHERE %s AND (%s)',
+                       target, COALESCE(records.erase, records.mark_gone), records.completed_at,
+                       is_selected, is_erasable)
+          USING scope, account_id, operation, request_key, clock_timestamp();
+        GET DIAGNOSTICS changed = ROW_COUNT;
+        forgotten := forgotten + changed;
+
+        IF has_attempts THEN
+            -- Step 2. These attempts are released, which the lease -infinity marks, have no checkpoint, and every run
+            -- has ended with release_attempt(). The attempt number also counts the runs, in case the history was
+            -- truncated.
+            EXECUTE format($$
+                UPDATE %s AS r SET %s, lease_until = NULL, completed_at = $5
+                 WHERE %s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                          FROM %s.idempotency_attempt_history AS h
+                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                $$, target, records.mark_gone, is_selected, schema)
+              USING scope, account_id, operation, request_key, clock_timestamp();
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            forgotten := forgotten + changed;
+            -- is_selected also works on the history table, whose key columns have the same names.
+            EXECUTE format($$
+                DELETE FROM %s.idempotency_attempt_history AS r
+                 WHERE %s AND EXISTS (SELECT FROM %s AS k
+                                       WHERE k.scope = r.scope AND k.operation = r.operation
+                                         AND k.request_key = r.request_key AND k.state = 'gone')
+                $$, schema, is_selected, target) USING scope, account_id, operation, request_key;
+        END IF;
+
+        -- Step 3. A rewrite gives a table or partition a new file. pg_class shows the file as of the transaction's
+        -- snapshot, and pg_relation_filenode() the current one, which the locks of the statements above keep stable.
+        -- A partitioned table has no file: its relfilenode is 0.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
+            SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
+                   CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
+                   LEFT JOIN LATERAL pg_partition_tree(root) AS p ON p.isleaf
+                   LEFT JOIN pg_class AS c ON c.oid = COALESCE(p.relid, root)
+             WHERE (t.name = records.table_name OR records.built_in IS NULL)
+               AND NULLIF(c.relfilenode, 0) IS DISTINCT FROM pg_relation_filenode(COALESCE(p.relid, root)))
+        THEN
+            RAISE serialization_failure USING
+                MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
+                HINT = 'Retry the transaction.';
+        END IF;
+
+        -- Step 4. For SQLSTATE 01000, idempotency_raise() only warns.
+        EXECUTE format($$
+            SELECT EXISTS (SELECT 1 FROM %s AS r WHERE %s AND %s <> ALL ('{completed,refused,abandoned,gone}'))
+            $$, target, is_selected, record_state)
+           INTO has_unfinished USING scope, account_id, operation, request_key;
+        IF has_unfinished THEN
+            EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
+                         ELSE 'request is not finished' END,
+                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
+                    'reconcile_attempt() with verdict completed or refused.',
+                    'idempotency_wrong_state';
+        END IF;
+    END LOOP;
+    RETURN forgotten;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_unfinished(
+    records regclass,
+    max_rows int4,
+    OUT purged int8,
+    OUT tombstones tid[]
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history. The
+    -- placeholders are the schema and a condition on h.scope, by which Citus routes the statement.
+    ended_at_template CONSTANT text := $$
+        CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+             ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                               AND %s), r.created_at) END$$;
+    ended_at CONSTANT text := format(ended_at_template, schema, 'true');
+    is_distributed bool;
+    contract record;
+    shard record;
+    batch record;
+    -- Parts of the statements.
+    mark_gone text;
+    shard_id text;
+    is_unfinished text;
+    record_in_shard text;
+    history_in_shard text;
+    ended_at_in_shard text;
+    lock_records text;
+    delete_records text;
+    mark_records text;
+    delete_history text;
+BEGIN
+    purged := 0;
+    -- mark_gone has the assignments that turn a row of idempotency_record, whose built_in is NULL, into a tombstone.
+    EXECUTE format($$
+        SELECT t.mark_gone, %1$s.idempotency_is_distributed($1)
+          FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
+        $$, schema) INTO mark_gone, is_distributed USING records;
+    -- Without Citus, this expression is false for every record, so all candidates form one group.
+    shard_id := CASE WHEN is_distributed THEN format('get_shard_id_for_distribution_column(%L, scope)', records)
+                     ELSE 'scope IS NULL' END;
+
+    -- The lock keeps the contract from changing until this batch commits.
+    FOR contract IN EXECUTE format($$
+        SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               %1$s.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM %1$s.operation_contract AS c
+         WHERE NOT c.reconcile AND c.retention IS NOT NULL
+           AND %1$s.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+        $$, schema)
+    LOOP
+        -- In the statements below, $1 is expired_before and $2 is forgotten_before. They are parameters, because the
+        -- server cannot read every time zone offset that it prints. A released attempt that was created after $1
+        -- cannot have expired, so the test of created_at spares it a search of the history.
+        is_unfinished := format($$r.operation = %L AND r.state IN ('pending', 'unknown')
+                                  AND (r.lease_until <> '-infinity' OR r.created_at < $1)$$, contract.operation);
+        -- Step 1. The index of unfinished records serves the range of leases. A hundred extra candidates keep a few
+        -- locked records from hiding the others.
+        FOR shard IN EXECUTE format($$
+            WITH candidate AS MATERIALIZED (
+                SELECT r.scope, r.ctid AS item FROM ONLY %s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %s AND %s < $1 LIMIT %s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %s
+            $$, records, is_unfinished, ended_at, max_rows - purged + 100, shard_id)
+            USING contract.expired_before
+        LOOP
+            -- Step 2. The candidates' scopes select the shard, so every table in the statement is filtered by them.
+            record_in_shard := format('r.scope = ANY (%L)', shard.scopes);
+            history_in_shard := format('h.scope = ANY (%L)', shard.scopes);
+            ended_at_in_shard := format(ended_at_template, schema, history_in_shard);
+            -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
+            -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            lock_records := format($$
+                SELECT r.ctid AS item, %s AS ended_at FROM ONLY %s AS r
+                 WHERE %s AND r.ctid = ANY (%L) AND (%s AND %s < $1) IS TRUE
+                 LIMIT %s FOR UPDATE OF r SKIP LOCKED
+                $$, ended_at_in_shard, records, record_in_shard, shard.items, is_unfinished, ended_at_in_shard,
+                max_rows - purged);
+            -- A record is deleted if its tombstone would already have expired, or if there is no tombstone retention,
+            -- in which case $2 is NULL. The other records become tombstones.
+            delete_records := format($$
+                DELETE FROM ONLY %s AS r USING locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at < COALESCE($2, 'infinity')
+                RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                $$, records, record_in_shard);
+            mark_records := format($$
+                UPDATE ONLY %s AS r SET %s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at >= $2
+                RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                $$, records, mark_gone, record_in_shard);
+            delete_history := format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING purged AS r
+                 WHERE %s AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, history_in_shard);
+            EXECUTE format($$
+                WITH locked AS MATERIALIZED (%s), deleted AS (%s), marked AS (%s),
+                     purged AS (TABLE deleted UNION ALL TABLE marked), history AS (%s)
+                SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
+                $$, lock_records, delete_records, mark_records, delete_history)
+               INTO batch USING contract.expired_before, contract.forgotten_before;
+            purged := purged + batch.purged;
+            tombstones := tombstones || batch.tombstones;
+            IF purged = max_rows THEN
+                RETURN;
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$function$;
+
 COMMENT ON FUNCTION @extschema@.idempotency_has_access(text, text) IS
     'Returns whether the current user has an access level for a scope, or for all scopes if none is given; reads only';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_count_rows(
+    records regclass,
+    key text,
+    conditions text[]
+) RETURNS int8[]
+LANGUAGE plpgsql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET enable_indexscan = off
+SET enable_indexonlyscan = off
+SET enable_bitmapscan = off
+AS $function$
+DECLARE
+    aggregates pg_catalog.text;
+    counted pg_catalog.int8[];
+    number pg_catalog.int8;
+BEGIN
+    -- One scan counts the rows for all conditions, except those that search a second table with NOT EXISTS.
+    SELECT string_agg(format('count(*) FILTER (WHERE %s)', s.condition), ', ' ORDER BY c.n) INTO aggregates
+      FROM unnest(conditions) WITH ORDINALITY AS c (condition, n),
+           LATERAL (SELECT CASE WHEN starts_with(c.condition, 'NOT EXISTS') THEN 'false'
+                                ELSE c.condition END) AS s (condition);
+    EXECUTE format('SELECT ARRAY[%s] FROM %s AS r', aggregates, records) INTO counted;
+
+    -- Those get a statement each, because only a condition in WHERE is planned as a join.
+    FOR i IN 1 .. cardinality(conditions) LOOP
+        CONTINUE WHEN NOT starts_with(conditions[i], 'NOT EXISTS');
+        EXECUTE format('SELECT count(*) FROM %s AS r WHERE %s', records, conditions[i]) INTO number;
+        counted[i] := number;
+    END LOOP;
+
+    EXECUTE format('SELECT count(*) FROM (SELECT 1 FROM %s GROUP BY %s HAVING count(*) > 1) AS k', records, key)
+       INTO number;
+    RETURN array_append(counted, number);
+END
+$function$;
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

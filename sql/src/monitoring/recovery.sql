@@ -70,8 +70,7 @@ BEGIN ATOMIC
                    < date_part('epoch', clock_timestamp()) - date_part('epoch', older_than)
              ORDER BY r.scope, r.request_key
              LIMIT max_rows) AS r
-      -- The view cannot have these columns: on Citus, the access level read may query its source, and must not see
-      -- them.
+      -- The view omits these columns, because on Citus a role with only the access level read can query its source.
       LEFT JOIN LATERAL @extschema@.find_attempt(r.scope, r.operation, r.request_key) AS a ON true
      ORDER BY r.scope, r.request_key;
 END;

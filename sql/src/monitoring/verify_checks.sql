@@ -9,9 +9,10 @@ AS 'MODULE_PATHNAME', 'idempotency_table_changes_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_table_changes() IS
     'Internal: how the tables differ from those that were installed, for verify_idempotency()';
 
--- Counts the invalid rows of the table records for verify_idempotency(). Each of the conditions is an SQL expression on
--- a row r, and key lists the columns of the primary key. The result has one count for each condition, followed by the
--- number of keys that occur more than once. Index scans are disabled, because a damaged index could hide rows.
+-- Counts the invalid rows of one table for verify_idempotency(). records is the table, key lists the columns of its
+-- primary key, and each of the conditions is an SQL expression on a row r. The result has one count for each condition,
+-- followed by the number of keys that occur more than once. Index scans are disabled, because a damaged index could
+-- hide rows.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_count_rows(
     records regclass,
@@ -25,27 +26,27 @@ SET enable_indexonlyscan = off
 SET enable_bitmapscan = off
 AS $function$
 DECLARE
+    aggregates pg_catalog.text;
     counted pg_catalog.int8[];
     number pg_catalog.int8;
 BEGIN
-    -- One scan serves all conditions except those on a second table, which need a statement each to be planned as a
-    -- join.
-    EXECUTE pg_catalog.format('SELECT ARRAY[%1$s] FROM %2$s AS r',
-                (SELECT pg_catalog.string_agg(pg_catalog.format('pg_catalog.count(*) FILTER (WHERE %s)',
-                            CASE WHEN pg_catalog.starts_with(c.condition, 'NOT EXISTS') THEN 'false'
-                                 ELSE c.condition END), ', ' ORDER BY c.n)
-                   FROM pg_catalog.unnest(conditions) WITH ORDINALITY AS c (condition, n)), records)
-       INTO counted;
-    FOR i IN 1 .. pg_catalog.cardinality(conditions) LOOP
-        CONTINUE WHEN NOT pg_catalog.starts_with(conditions[i], 'NOT EXISTS');
-        EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM %s AS r WHERE %s', records, conditions[i])
-            INTO number;
+    -- One scan counts the rows for all conditions, except those that search a second table with NOT EXISTS.
+    SELECT string_agg(format('count(*) FILTER (WHERE %s)', s.condition), ', ' ORDER BY c.n) INTO aggregates
+      FROM unnest(conditions) WITH ORDINALITY AS c (condition, n),
+           LATERAL (SELECT CASE WHEN starts_with(c.condition, 'NOT EXISTS') THEN 'false'
+                                ELSE c.condition END) AS s (condition);
+    EXECUTE format('SELECT ARRAY[%s] FROM %s AS r', aggregates, records) INTO counted;
+
+    -- Those get a statement each, because only a condition in WHERE is planned as a join.
+    FOR i IN 1 .. cardinality(conditions) LOOP
+        CONTINUE WHEN NOT starts_with(conditions[i], 'NOT EXISTS');
+        EXECUTE format('SELECT count(*) FROM %s AS r WHERE %s', records, conditions[i]) INTO number;
         counted[i] := number;
     END LOOP;
-    EXECUTE pg_catalog.format('SELECT pg_catalog.count(*) FROM (SELECT 1 FROM %s GROUP BY %s HAVING '
-                              'pg_catalog.count(*) OPERATOR(pg_catalog.>) 1) AS k', records, key)
+
+    EXECUTE format('SELECT count(*) FROM (SELECT 1 FROM %s GROUP BY %s HAVING count(*) > 1) AS k', records, key)
        INTO number;
-    RETURN pg_catalog.array_append(counted, number);
+    RETURN array_append(counted, number);
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_count_rows(regclass, text, text[]) IS
@@ -53,7 +54,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_count_rows(regclass, text, text[]) I
     'verify_idempotency()';
 
 -- verify_idempotency() finds a damaged index by comparing this function's result with idempotency_places_by_index()'s.
--- The settings force a sequential scan of the table records. condition is the predicate of a partial index, or true.
+-- The settings force a sequential scan of the given table. condition is the predicate of a partial index, or true.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_places_by_table(
     records regclass,

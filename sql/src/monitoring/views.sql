@@ -130,7 +130,7 @@ COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (
-        -- TABLESAMPLE takes a percentage, so 838860800 is 100 times 8 MiB. The column size only serves to divide a
+        -- TABLESAMPLE takes a percentage, so 838860800 is 100 times 8 MiB. A row's size only serves to divide a
         -- table's size among its operations: it is the bodies plus 100 bytes for the other columns, or 1 in a table
         -- that has a single operation.
         (SELECT '@extschema@.idempotency_record'::regclass, s.operation, s.state, s.completed_at, s.xmin,
@@ -175,7 +175,7 @@ CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
            clock_timestamp() - make_interval(secs => date_part('epoch', d.overdue)) AS expired_since,
            -- The size has three parts. The table with its indexes is divided among its operations by g.size. So is the
            -- table's share of the late transactions, which is proportional to its heap. The history of attempts is
-           -- divided by the number of runs.
+           -- divided among the operations in proportion to their runs.
            ((pg_total_relation_size(g.relation)
              + (SELECT pg_total_relation_size('@extschema@.idempotency_late_transaction'))::numeric
                * pg_relation_size(g.relation)

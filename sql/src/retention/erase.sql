@@ -26,62 +26,72 @@ SET DateStyle = ISO
 AS $function$
 DECLARE
     schema CONSTANT pg_catalog.text := (
-        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
-         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
     records record;
-    which pg_catalog.text;
+    has_attempts pg_catalog.bool;
+    -- Parts of the statements. The last three are expressions on a record r.
+    target pg_catalog.text;
+    record_state pg_catalog.text;
+    is_selected pg_catalog.text;
+    is_erasable pg_catalog.text;
     forgotten pg_catalog.int8 := 0;
     changed pg_catalog.int8;
-    is_open pg_catalog.bool;
+    has_unfinished pg_catalog.bool;
 BEGIN
-    FOR records IN EXECUTE pg_catalog.format($$
+    -- A scope can have records in every table. A request is in the table of its built-in operation or, if the
+    -- operation is not built in, in idempotency_record, whose built_in is NULL.
+    FOR records IN EXECUTE format($$
         SELECT t.* FROM %1$s.idempotency_record_tables() AS t
          WHERE $1 IS NULL
-            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o
-                                                 WHERE o OPERATOR(pg_catalog.=) $1)
+            OR t.built_in IS NOT DISTINCT FROM (SELECT o FROM %1$s.idempotency_built_in_operations() AS o WHERE o = $1)
         $$, schema) USING operation
     LOOP
-        records.state := pg_catalog.replace(records.state, '{schema}', schema);
-        which := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
-        -- The tombstone's retention begins now. An abandoned key is erased too if it still holds the data of an
-        -- attempt.
-        EXECUTE pg_catalog.format($$
-            UPDATE %1$s.%2$I AS r SET %3$s, %4$I = $5
-             WHERE %5$s AND (%7$s OPERATOR(pg_catalog.=) ANY ('{completed,refused}') AND NOT %6$s%8$s)
-            $$, schema, records.table_name, COALESCE(records.erase, records.mark_gone), records.completed_at, which,
-                records.is_erased, records.state,
-            CASE WHEN records.built_in IS NULL
-                 THEN $$ OR r.state OPERATOR(pg_catalog.=) 'abandoned'
-                   AND pg_catalog.num_nonnulls(r.request, r.comparison, r.attempt) OPERATOR(pg_catalog.>) 0$$ END)
-          USING scope, account_id, operation, request_key, pg_catalog.clock_timestamp();
+        has_attempts := records.built_in IS NULL;
+        target := format('%s.%I', schema, records.table_name);
+        record_state := replace(records.state, '{schema}', schema);
+        is_selected := CASE WHEN operation IS NULL THEN records.is_of_scope ELSE records.is_request END;
+        is_erasable := format($$%s = ANY ('{completed,refused}') AND NOT %s$$, record_state, records.is_erased);
+        IF has_attempts THEN
+            -- An abandoned key is erased too if it still holds the data of an attempt.
+            is_erasable := is_erasable
+                || $$ OR r.state = 'abandoned' AND num_nonnulls(r.request, r.comparison, r.attempt) > 0$$;
+        END IF;
+
+        -- Step 1. The completion time is reset, so that the erased record's retention begins now.
+        EXECUTE format('UPDATE %s AS r SET %s, %I = $5 WHERE %s AND (%s)',
+                       target, COALESCE(records.erase, records.mark_gone), records.completed_at,
+                       is_selected, is_erasable)
+          USING scope, account_id, operation, request_key, clock_timestamp();
         GET DIAGNOSTICS changed = ROW_COUNT;
         forgotten := forgotten + changed;
-        IF records.built_in IS NULL THEN
-            -- Also erase the attempts that abandon_request() could cancel: they have no checkpoint, and every worker
-            -- has called release_attempt(). The attempt number also counts the runs, in case the history was truncated.
+
+        IF has_attempts THEN
+            -- Step 2. These attempts are released, which the lease -infinity marks, have no checkpoint, and every run
+            -- has ended with release_attempt(). The attempt number also counts the runs, in case the history was
+            -- truncated.
             EXECUTE format($$
-                UPDATE %1$s.idempotency_record AS r SET %3$s, lease_until = NULL, completed_at = $5
-                 WHERE %2$s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                UPDATE %s AS r SET %s, lease_until = NULL, completed_at = $5
+                 WHERE %s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
                    AND (SELECT count(*) FILTER (WHERE h.event = 'released')
                                >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
-                          FROM %1$s.idempotency_attempt_history AS h
+                          FROM %s.idempotency_attempt_history AS h
                          WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
-                $$, schema, which, records.mark_gone)
+                $$, target, records.mark_gone, is_selected, schema)
               USING scope, account_id, operation, request_key, clock_timestamp();
             GET DIAGNOSTICS changed = ROW_COUNT;
             forgotten := forgotten + changed;
-            -- The record's condition also works on the history table, whose key columns have the same names.
-            EXECUTE pg_catalog.format($$
-                DELETE FROM %1$s.idempotency_attempt_history AS r
-                 WHERE %2$s AND EXISTS (SELECT FROM %1$s.idempotency_record AS k
-                                         WHERE k.scope OPERATOR(pg_catalog.=) r.scope
-                                           AND k.operation OPERATOR(pg_catalog.=) r.operation
-                                           AND k.request_key OPERATOR(pg_catalog.=) r.request_key
-                                           AND k.state OPERATOR(pg_catalog.=) 'gone')
-                $$, schema, which) USING scope, account_id, operation, request_key;
+            -- is_selected also works on the history table, whose key columns have the same names.
+            EXECUTE format($$
+                DELETE FROM %s.idempotency_attempt_history AS r
+                 WHERE %s AND EXISTS (SELECT FROM %s AS k
+                                       WHERE k.scope = r.scope AND k.operation = r.operation
+                                         AND k.request_key = r.request_key AND k.state = 'gone')
+                $$, schema, is_selected, target) USING scope, account_id, operation, request_key;
         END IF;
-        -- A table that was rewritten after the transaction's snapshot appears empty, so nothing was erased. pg_class is
-        -- read with that snapshot, whereas pg_relation_filenode() is current; the statements above hold the locks.
+
+        -- Step 3. A rewrite gives a table or partition a new file. pg_class shows the file as of the transaction's
+        -- snapshot, and pg_relation_filenode() the current one, which the locks of the statements above keep stable.
+        -- A partitioned table has no file: its relfilenode is 0.
         IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') AND EXISTS (
             SELECT FROM unnest(ARRAY[records.table_name, 'idempotency_attempt_history']) AS t (name)
                    CROSS JOIN to_regclass(format('%s.%I', schema, t.name)) AS root
@@ -94,13 +104,14 @@ BEGIN
                 MESSAGE = 'could not erase records, because their table was rewritten during this transaction',
                 HINT = 'Retry the transaction.';
         END IF;
-        EXECUTE pg_catalog.format($$
-            SELECT EXISTS (SELECT 1 FROM %1$s.%2$I AS r
-                            WHERE %3$s AND %4$s OPERATOR(pg_catalog.<>) ALL ('{completed,refused,abandoned,gone}'))
-            $$, schema, records.table_name, which, records.state)
-           INTO is_open USING scope, account_id, operation, request_key;
-        IF is_open THEN
-            EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+
+        -- Step 4. For SQLSTATE 01000, idempotency_raise() only warns.
+        EXECUTE format($$
+            SELECT EXISTS (SELECT 1 FROM %s AS r WHERE %s AND %s <> ALL ('{completed,refused,abandoned,gone}'))
+            $$, target, is_selected, record_state)
+           INTO has_unfinished USING scope, account_id, operation, request_key;
+        IF has_unfinished THEN
+            EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
               USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
                     CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
                          ELSE 'request is not finished' END,

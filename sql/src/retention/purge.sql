@@ -148,7 +148,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_offer_processor() IS
 
 -- Runs the query that idempotency_summarize_blocks() has built, because a function in SQL cannot execute one. columns
 -- is the select list: a record's operation, its state, and min() of its completion time. condition selects the blocks.
--- Both refer to the table records as r.
+-- Both refer to the given table as r.
 CREATE FUNCTION @extschema@.idempotency_oldest_records(
     records regclass,
     columns text,
@@ -165,7 +165,7 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text) IS
     'Internal: earliest completion time for each operation and state, for idempotency_summarize_blocks()';
 
--- A purge calls this function after it has read the table or partition records from start_block up to end_block. For
+-- A purge calls this function after it has read the given table or partition from start_block up to end_block. For
 -- each range of 128 blocks that the purge has now completed, it stores a summary: the time until which no record in the
 -- range can be due. Later rounds skip the range until then.
 --

@@ -77,7 +77,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_summary_fingerprint(regclass, jsonb) IS
     'Internal: hash that changes when a retention changes or the table is rewritten';
 
--- A purge calls this function when a round reaches the table or partition records. A summary is deleted if its period
+-- A purge calls this function when a round reaches the given table or partition. A summary is deleted if its period
 -- has ended, or if the retentions or the table's file have changed. If idempotency_reset_summaries() has left a marker,
 -- which is a row without first_block, all rows of the table are deleted, including the marker.
 CREATE FUNCTION @extschema@.idempotency_expire_summaries(records regclass) RETURNS void

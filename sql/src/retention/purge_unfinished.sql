@@ -1,9 +1,15 @@
 -- Purging of attempts that never finished, for operations with "reconcile": false. These records have no completion
 -- time, so the scan of blocks in purge.sql passes over them. Both editions and Citus use this step instead.
 
--- records is idempotency_record or one of its partitions. The statements are built at run time, because Citus locks
--- rows only in a statement that names a single shard by constants.
--- Without Citus, shard_id is "scope IS NULL", which is false for every record, so all candidates form one group.
+-- A purge calls this function before it scans the given table, idempotency_record or one of its partitions. If an
+-- operation has "reconcile": false, nobody settles its unfinished attempts, so their retention counts from the end of
+-- their lease. For each such operation, the function:
+--
+-- 1. lists the expired attempts without locking them, grouped by shard;
+-- 2. for each group, locks the attempts, deletes them or turns them into tombstones, and deletes their history.
+--
+-- It returns once it has purged max_rows. The steps are separate and built at run time because Citus locks rows only in
+-- a statement that names a single shard by constants. Without Citus, there is one group.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
     records regclass,
@@ -20,26 +26,39 @@ DECLARE
     schema CONSTANT text := (
         SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
     -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history. The
-    -- arguments are the schema and a condition on h.scope, by which Citus routes the statement.
-    ended_at CONSTANT text := $$
+    -- placeholders are the schema and a condition on h.scope, by which Citus routes the statement.
+    ended_at_template CONSTANT text := $$
         CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
              ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
                              WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
                                AND %s), r.created_at) END$$;
-    mark_gone text;
-    shard_id text;
+    ended_at CONSTANT text := format(ended_at_template, schema, 'true');
+    is_distributed bool;
     contract record;
-    is_unfinished text;
     shard record;
     batch record;
+    -- Parts of the statements.
+    mark_gone text;
+    shard_id text;
+    is_unfinished text;
+    record_in_shard text;
+    history_in_shard text;
+    ended_at_in_shard text;
+    lock_records text;
+    delete_records text;
+    mark_records text;
+    delete_history text;
 BEGIN
     purged := 0;
+    -- mark_gone has the assignments that turn a row of idempotency_record, whose built_in is NULL, into a tombstone.
     EXECUTE format($$
-        SELECT t.mark_gone, CASE WHEN %1$s.idempotency_is_distributed($1)
-                                 THEN format('get_shard_id_for_distribution_column(%%L, scope)', $1)
-                                 ELSE 'scope IS NULL' END
+        SELECT t.mark_gone, %1$s.idempotency_is_distributed($1)
           FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
-        $$, schema) INTO mark_gone, shard_id USING records;
+        $$, schema) INTO mark_gone, is_distributed USING records;
+    -- Without Citus, this expression is false for every record, so all candidates form one group.
+    shard_id := CASE WHEN is_distributed THEN format('get_shard_id_for_distribution_column(%L, scope)', records)
+                     ELSE 'scope IS NULL' END;
+
     -- The lock keeps the contract from changing until this batch commits.
     FOR contract IN EXECUTE format($$
         SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
@@ -50,60 +69,55 @@ BEGIN
            FOR SHARE SKIP LOCKED
         $$, schema)
     LOOP
-        -- Every batch passes over the released attempts, so created_at spares most of them a search of the history.
-        -- The times are parameters, because the server cannot read every offset that it prints.
+        -- In the statements below, $1 is expired_before and $2 is forgotten_before. They are parameters, because the
+        -- server cannot read every time zone offset that it prints. A released attempt that was created after $1
+        -- cannot have expired, so the test of created_at spares it a search of the history.
         is_unfinished := format($$r.operation = %L AND r.state IN ('pending', 'unknown')
                                   AND (r.lease_until <> '-infinity' OR r.created_at < $1)$$, contract.operation);
-        -- The index of unfinished records serves the range of leases. A hundred extra candidates keep a few locked
-        -- records from hiding the others.
+        -- Step 1. The index of unfinished records serves the range of leases. A hundred extra candidates keep a few
+        -- locked records from hiding the others.
         FOR shard IN EXECUTE format($$
             WITH candidate AS MATERIALIZED (
-                SELECT r.scope, r.ctid AS item FROM ONLY %1$s AS r
-                 WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %2$s AND %3$s < $1 LIMIT %4$s)
-            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %5$s
-            $$, records, is_unfinished, format(ended_at, schema, 'true'), max_rows - purged + 100, shard_id)
+                SELECT r.scope, r.ctid AS item FROM ONLY %s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %s AND %s < $1 LIMIT %s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %s
+            $$, records, is_unfinished, ended_at, max_rows - purged + 100, shard_id)
             USING contract.expired_before
         LOOP
+            -- Step 2. The candidates' scopes select the shard, so every table in the statement is filtered by them.
+            record_in_shard := format('r.scope = ANY (%L)', shard.scopes);
+            history_in_shard := format('h.scope = ANY (%L)', shard.scopes);
+            ended_at_in_shard := format(ended_at_template, schema, history_in_shard);
             -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
             -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            lock_records := format($$
+                SELECT r.ctid AS item, %s AS ended_at FROM ONLY %s AS r
+                 WHERE %s AND r.ctid = ANY (%L) AND (%s AND %s < $1) IS TRUE
+                 LIMIT %s FOR UPDATE OF r SKIP LOCKED
+                $$, ended_at_in_shard, records, record_in_shard, shard.items, is_unfinished, ended_at_in_shard,
+                max_rows - purged);
+            -- A record is deleted if its tombstone would already have expired, or if there is no tombstone retention,
+            -- in which case $2 is NULL. The other records become tombstones.
+            delete_records := format($$
+                DELETE FROM ONLY %s AS r USING locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at < COALESCE($2, 'infinity')
+                RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                $$, records, record_in_shard);
+            mark_records := format($$
+                UPDATE ONLY %s AS r SET %s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at >= $2
+                RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                $$, records, mark_gone, record_in_shard);
+            delete_history := format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING purged AS r
+                 WHERE %s AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, history_in_shard);
             EXECUTE format($$
-                WITH locked AS MATERIALIZED (
-                    SELECT r.ctid AS item, %3$s AS ended_at FROM ONLY %2$s AS r
-                     WHERE r.scope = ANY (%4$L) AND r.ctid = ANY (%5$L) AND (%6$s AND %3$s < $1) IS TRUE
-                     LIMIT %7$s FOR UPDATE OF r SKIP LOCKED
-                ), deleted AS (
-                    DELETE FROM ONLY %2$s AS r USING locked AS l
-                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item
-                       AND l.ended_at < COALESCE($2, 'infinity')
-                    RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
-                ), marked AS (
-                    UPDATE ONLY %2$s AS r SET %8$s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
-                     WHERE r.scope = ANY (%4$L) AND r.ctid = l.item AND l.ended_at >= $2
-                    RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
-                ), purged AS (
-                    TABLE deleted UNION ALL TABLE marked
-                ), history AS (
-                    DELETE FROM %1$s.idempotency_attempt_history AS h USING purged AS r
-                     WHERE h.scope = ANY (%4$L)
-                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-                )
+                WITH locked AS MATERIALIZED (%s), deleted AS (%s), marked AS (%s),
+                     purged AS (TABLE deleted UNION ALL TABLE marked), history AS (%s)
                 SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
-                $$,
-                -- 1, 2: the extension's schema, and the table or partition.
-                schema, records,
-                -- 3: an expression for the end of the record's lease.
-                format(ended_at, schema, format('h.scope = ANY (%L)', shard.scopes)),
-                -- 4, 5: the candidates' scopes, which are users' text and select the shard, and their ctids.
-                shard.scopes, shard.items,
-                -- 6: the condition that the record is an unfinished attempt of this operation.
-                is_unfinished,
-                -- 7: the number of records that still fit into the batch.
-                max_rows - purged,
-                -- 8: the assignments that turn a record into a tombstone.
-                mark_gone) INTO batch
-              -- $1: a record is purged only if its lease ended before this time.
-              -- $2: a lease that ended at this time or later leaves a tombstone. With NULL, none does.
-              USING contract.expired_before, contract.forgotten_before;
+                $$, lock_records, delete_records, mark_records, delete_history)
+               INTO batch USING contract.expired_before, contract.forgotten_before;
             purged := purged + batch.purged;
             tombstones := tombstones || batch.tombstones;
             IF purged = max_rows THEN
