@@ -107,7 +107,8 @@ COMMENT ON CONSTRAINT idempotency_attempt_history_pkey ON @extschema@.idempotenc
 COMMENT ON INDEX @extschema@.idempotency_attempt_history_pkey IS
     'Used to read the history of a key, and to delete it with the record';
 
--- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
+-- Rejects every UPDATE of the history, which is an audit trail. The wording "Reason: NAME." in DETAIL is frozen,
+-- because released client packages parse it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_refuse_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE

@@ -32,7 +32,8 @@ COMMENT ON CONSTRAINT accepted_message_pkey ON @extschema@.accepted_message IS
     'Arbitrates between concurrent deliveries: only the one that inserts the message id is applied';
 COMMENT ON INDEX @extschema@.accepted_message_pkey IS 'Used by every delivery to look up its message id';
 
--- On Citus, distribute_idempotency() attaches this function to every function that can be delegated.
+-- The planner calls this support function when it plans a call of accept_message() or accept_position(). On Citus,
+-- distribute_idempotency() also attaches it to every function whose calls can be delegated to a worker.
 CREATE FUNCTION @extschema@.idempotency_plan_call(request internal) RETURNS internal
 LANGUAGE c STABLE STRICT PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_plan_call_0_3';

@@ -21,10 +21,11 @@ BEGIN
 END
 $do$;
 
--- Checks the preconditions of the installation. This is a function, because the server prints the whole text of a
--- statement that fails. The script may run as superuser on behalf of an ordinary role, and must not create objects
--- where that role may not. The installation also fails if a relation already has the name of one of the extension's.
-
+-- Checks two preconditions of the installation, and is dropped again below. It is a function instead of a DO block,
+-- because the server prints the whole text of a statement that fails.
+-- 1. The installing role must have CREATE on the schema. The script may run as superuser on behalf of an ordinary
+--    role, and must not create objects where that role may not.
+-- 2. No relation in the schema may have the name of one of the extension's tables, views or composite types.
 CREATE FUNCTION @extschema@.idempotency_require_room() RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp

@@ -28,6 +28,7 @@ COMMENT ON INDEX @extschema@.idempotency_provider_secret_pkey IS 'Arbitrates bet
 COMMENT ON TRIGGER idempotency_provider_secret_replicated ON @extschema@.idempotency_provider_secret IS
     'Skips a replicated secret if this server has one';
 
+-- The statements are dynamic because the extension's schema can be renamed, so the body must look up its name.
 -- Both editions.
 CREATE FUNCTION @extschema@.create_provider_secret() RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
@@ -53,9 +54,14 @@ COMMENT ON FUNCTION @extschema@.create_provider_secret() IS
     'Creates the secret from which provider keys are derived, so that the next backup contains it. Returns false if it '
     'already exists. Errors: 42501 not the owner';
 
--- Computes HMAC-SHA256 of the parts as a version 8 UUID, like src/attempt/provider_key.rs. HMAC is written out because
--- pgcrypto may not be installed.
--- The bytes 0x36 and 0x5c are HMAC's inner and outer pads. The two set_byte() calls set the UUID's version and variant.
+-- Computes HMAC-SHA256 of the parts and formats it as a UUID. The result must equal that of
+-- src/attempt/provider_key.rs. HMAC (RFC 2104) is written out because pgcrypto may not be installed.
+-- 1. The key is the secret, which the cast pads with zeros to SHA-256's block size of 64 bytes, or 512 bits.
+-- 2. The message is each part that is not NULL, after its length, so that (ab, c) differs from (a, bc).
+-- 3. The digest is sha256((key XOR outer pad) || sha256((key XOR inner pad) || message)). The inner pad is 64 bytes of
+--    0x36, and the outer pad 64 bytes of 0x5c. The operator for XOR is #, which bit strings have and bytea lacks.
+-- 4. The first 16 bytes become the UUID (RFC 9562). "& 15 | 128" sets the high four bits of byte 6 to the version, 8.
+--    "& 63 | 128" sets the high two bits of byte 8 to the variant, binary 10.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_derive_provider_key(secret uuid, parts text[]) RETURNS text
 LANGUAGE plpgsql STABLE PARALLEL SAFE
@@ -80,8 +86,13 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_derive_provider_key(uuid, text[]) IS
     'Internal: the provider key for a scope, operation, request key and, unless NULL, the key that it replaces';
 
--- A secret that was created in advance must not displace the secret from a dump or a publisher. Restored or replicated
--- attempts can arrive before their secret, so the presence of attempts does not prove that the local secret is in use.
+-- Suppose that a new database has created a secret in advance, and then receives the original database's secret from a
+-- dump or a publisher. The original must win, so that a retry gets the same provider key as before. This BEFORE INSERT
+-- trigger therefore deletes the existing secret, unless a record's provider key was derived from it.
+--
+-- The trigger derives the keys again to find that out. The mere presence of attempts would prove nothing, because
+-- restored or replicated attempts can arrive before their secret. The loop runs at most once, as the table has at most
+-- one row. On a Citus shard, the table's name has a suffix.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_replace_unused_secret() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE

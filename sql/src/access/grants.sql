@@ -48,6 +48,11 @@ COMMENT ON TRIGGER idempotency_grant_changed ON @extschema@.idempotency_grant IS
     'Makes a changed grant take effect at the next call of every session';
 COMMENT ON TRIGGER idempotency_grant_truncated ON @extschema@.idempotency_grant IS 'The same after TRUNCATE';
 
+-- Lists the objects on which roles get privileges: the extension's routines and views (relkind v). The members of an
+-- extension are the objects that depend on it with deptype e.
+--   privilege  the middle of a GRANT or REVOKE command, such as "EXECUTE ON FUNCTION f(text)"
+--   is_called  false for a trigger function, which no role needs to call
+--   acl        the object's access control list, or NULL if that is empty or the default
 CREATE FUNCTION @extschema@.idempotency_object(
     OUT name text,
     OUT privilege text,
@@ -84,6 +89,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_object() IS
     'Internal: functions and views of the extension, with the privilege to call or read each and its access control '
     'list';
 
+-- Defines the access levels. Each row of VALUES has a list of levels, and the names of the functions and views that
+-- those levels may use. The result has one row per level and object, such as (use, "EXECUTE ON FUNCTION f(text)").
+-- A name covers all its overloads. A function that is not listed here is granted to no role but the table owner.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_privilege(
     OUT access text,
@@ -126,6 +134,12 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_privilege() IS
     'Internal: privileges that come with each access, for grant_idempotency() and revoke_idempotency()';
 
+-- Makes a role's SQL privileges agree with its rows in idempotency_grant. A NULL role means every role in that table.
+-- This runs as the table owner, after a grant has changed and in idempotency_sync_grants().
+--
+-- After taking its locks and deleting the grants of dropped roles, it compares the access levels that each role has
+-- (grantee) with those that may use each function or view (object). If they overlap (&&), it grants the privilege, and
+-- otherwise it revokes it.
 CREATE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -161,6 +175,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_privileges(regrole) IS
     'Internal: grants and revokes a role''s privileges according to idempotency_grant; NULL means all roles in it';
 
+-- Calls idempotency_sync_privileges() for all roles, and grants them USAGE on the schema if the table owner may. It is
+-- written in C in order to run as the table owner, even if a superuser calls it.
+--
 -- This function affects only the local Citus node. Propagated grants would use the owner's connections, and deadlock
 -- with a superuser's update of the same functions in the same transaction.
 CREATE FUNCTION @extschema@.idempotency_sync_grants() RETURNS void
@@ -171,6 +188,15 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
     'Restores the privileges of all roles in idempotency_grant, as after a restore without privileges or an update of '
     'the extension; for the owner of the tables';
 
+-- The functions and views belong to a superuser, so the table owner needs the grant option on them to give other roles
+-- access. This function gives it to the current owner of the tables. The install script calls it, and a superuser calls
+-- it after the tables have changed owner.
+-- 1. Reject a caller who is not a superuser (42501).
+-- 2. Warn (01000) if the extension itself still belongs to another ordinary role.
+-- 3. Revoke the grant option from previous owners, and all privileges from PUBLIC.
+-- 4. Give the table owner the privilege to use each function and view, with the grant option.
+-- 5. Grant the roles in idempotency_grant their privileges again, now in the name of that owner.
+--
 -- This function affects only the local Citus node. If Citus propagated its grants, they would use the connections of
 -- two roles and deadlock with each other.
 CREATE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
@@ -220,151 +246,3 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_sync_owner() IS
     'Gives a new owner of the tables the privilege to call and grant the functions, and revokes it from the previous '
     'one; for a superuser. Errors: 42501 not a superuser';
-
--- The SQL edition has its own version.
-CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
-LANGUAGE sql STABLE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    WITH member AS (
-        SELECT d.classid, d.objid
-          FROM pg_extension AS e
-          JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
-         WHERE e.extname = 'idempotency'
-    )
-    SELECT NOT EXISTS (
-        SELECT FROM pg_extension AS e
-          JOIN pg_depend AS d ON d.refclassid = 'pg_namespace'::regclass AND d.refobjid = e.extnamespace
-         CROSS JOIN LATERAL pg_identify_object(d.classid, d.objid, 0) AS o
-         -- An object can depend on the schema without being in it, as default privileges do.
-         WHERE e.extname = 'idempotency' AND o.schema = e.extnamespace::regnamespace::text
-           AND (d.classid, d.objid) NOT IN (SELECT m.classid, m.objid FROM member AS m)
-           -- Citus stores a shard in its table's schema, under the table's name followed by a number.
-           AND NOT EXISTS (
-               SELECT FROM member AS m
-                WHERE m.classid = 'pg_class'::regclass AND d.classid = m.classid
-                  AND (pg_identify_object(m.classid, m.objid, 0)).name = substring(o.name, '^(.*)_[0-9]+$')
-                  AND @extschema@.idempotency_is_distributed(m.objid::regclass)));
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_has_dedicated_schema() IS
-    'Internal: whether the extension''s schema contains no other objects';
-
--- USAGE on a schema exposes all its objects, and PUBLIC may execute a function by default. So it is granted only on a
--- dedicated schema.
--- Both editions.
-CREATE FUNCTION @extschema@.idempotency_grant_usage(role regrole) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT CASE WHEN u.advice IS NULL THEN @extschema@.idempotency_execute(ARRAY[u.command])
-                ELSE @extschema@.idempotency_raise('01000'::text,
-                         format('role %s lacks USAGE on schema %s, and cannot call its functions', role, u.schema),
-                         format(u.advice, u.command), NULL::text) END
-      FROM (SELECT c.relnamespace::regnamespace,
-                   format('GRANT USAGE ON SCHEMA %s TO %s', c.relnamespace::regnamespace, role),
-                   CASE WHEN NOT has_schema_privilege(c.relnamespace, 'USAGE WITH GRANT OPTION')
-                        THEN 'Ask the owner of the schema to run %s.'
-                        WHEN NOT @extschema@.idempotency_has_dedicated_schema()
-                        THEN 'The schema contains other objects. If the role may use them too, run %s.' END
-              FROM pg_class AS c
-             WHERE c.oid = '@extschema@.operation_contract'::regclass
-               AND NOT has_schema_privilege(role::oid, c.relnamespace, 'USAGE')) AS u (schema, command, advice);
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_grant_usage(regrole) IS
-    'Internal: grants USAGE on the schema to a role that lacks it, or warns if the caller may not or the schema '
-    'contains other objects';
-
-CREATE FUNCTION @extschema@.idempotency_store_grant(role regrole, access text, scopes text[], scope_setting text)
-RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    -- Take the lock of idempotency_sync_privileges() before writing, because upgrading to it could deadlock.
-    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
-        '@extschema@.idempotency_grant'::regclass)]);
-    DELETE FROM @extschema@.idempotency_grant AS g
-     WHERE idempotency_store_grant.scopes IS NULL AND idempotency_store_grant.scope_setting IS NULL
-       AND g.role = idempotency_store_grant.role
-       AND (idempotency_store_grant.access IS NULL OR g.access = idempotency_store_grant.access);
-    INSERT INTO @extschema@.idempotency_grant
-    SELECT role, access, scopes, scope_setting WHERE scopes IS NOT NULL OR scope_setting IS NOT NULL
-        ON CONFLICT (role, access) DO UPDATE SET scopes = EXCLUDED.scopes, scope_setting = EXCLUDED.scope_setting;
-    SELECT @extschema@.idempotency_sync_privileges(role);
-END;
-COMMENT ON FUNCTION @extschema@.idempotency_store_grant(regrole, text, text[], text) IS
-    'Internal: stores a grant on this server, or revokes it if scopes and scope_setting are both NULL';
-
--- The SQL edition has its own version.
-CREATE FUNCTION @extschema@.grant_idempotency(
-    role regrole,
-    access text,
-    scopes text[] DEFAULT NULL,
-    scope_setting text DEFAULT NULL
-) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023'::text, p.problem, p.advice, 'idempotency_invalid_argument'::text)
-      FROM (SELECT v.problem, v.advice
-              FROM (VALUES
-        (1, NOT EXISTS (SELECT FROM pg_roles AS r
-                         WHERE r.oid = grant_idempotency.role::oid),
-            'role must be an existing role', 'Name the role that the application connects as.'),
-        (2, access IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']),
-            'access must be use, read, support or operate',
-            'Specify "use" to call the functions, "read" to read the views, "support" to also see requests and '
-            'responses, or "operate" to also reconcile and purge.'),
-        (3, (scopes IS NULL) = (scope_setting IS NULL),
-            'exactly one of scopes and scope_setting is required',
-            'Pass scopes => ''{*}'' for a trusted application that authenticates its own callers.'),
-        (4, array_ndims(scopes) > 1,
-            'scopes must be a one-dimensional array', 'Pass scopes => ''{a,b}''.'),
-        (5, cardinality(scopes) = 0
-            OR (SELECT bool_or(s IS NULL OR s = '') FROM unnest(scopes) AS s),
-            'scopes must not be empty or contain a null or empty scope', 'Pass scopes => ''{*}'' for every scope.'),
-        (6, '*' = ANY (scopes) AND cardinality(scopes) > 1,
-            'scopes must not contain both * and individual scopes',
-            'Pass either scopes => ''{*}'' or the scopes by name.'),
-        (7, (SELECT bool_or(octet_length(s) > @extschema@.idempotency_limit('max_name_bytes'::text))
-               FROM unnest(scopes) AS s),
-            format('a scope is too long: at most %s bytes are allowed',
-                   @extschema@.idempotency_limit('max_name_bytes'::text)),
-            'Use a shorter value, such as a UUID or a digest.'),
-        (8, scope_setting !~ '^[A-Za-z_][A-Za-z0-9_$]*([.][A-Za-z_][A-Za-z0-9_$]*)+$'
-            OR scope_setting ~~* 'idempotency.%',
-            'scope_setting must be the name of a custom configuration parameter',
-            'The name must contain a dot, as in app.tenant_id.')
-                   ) AS v (n, is_so, problem, advice)
-             WHERE v.is_so
-             ORDER BY v.n
-             LIMIT 1) AS p;
-    SELECT @extschema@.idempotency_store_grant(role, access, scopes, scope_setting),
-           @extschema@.idempotency_grant_usage(role)
-     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, scopes, scope_setting);
-END;
-COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) IS
-    'Grants a role access use, read, support or operate to the given scopes, or to the scope that a configuration '
-    'parameter contains at the time of a call; replaces an earlier grant of the same access. Also grants USAGE on a '
-    'dedicated schema. Errors: 22023 invalid argument, 42501 not the owner';
-
--- The SQL edition has its own version.
-CREATE FUNCTION @extschema@.revoke_idempotency(
-    role regrole,
-    access text DEFAULT NULL
-) RETURNS void
-LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    SELECT @extschema@.idempotency_require_owner();
-    SELECT @extschema@.idempotency_raise('22023'::text,
-               CASE WHEN role IS NULL THEN 'role must not be null'
-                    ELSE 'access must be use, read, support or operate' END,
-               'Pass an existing role and the access level to revoke. Omit access to revoke all levels.'::text,
-               'idempotency_invalid_argument'::text)
-     WHERE role IS NULL OR access <> ALL (ARRAY['use', 'read', 'support', 'operate']);
-    SELECT @extschema@.idempotency_store_grant(role, access, NULL::text[], NULL::text)
-     WHERE NOT @extschema@.idempotency_propagate_grant(role, access, NULL::text[], NULL::text);
-END;
-COMMENT ON FUNCTION @extschema@.revoke_idempotency(regrole, text) IS
-    'Revokes one access, or every access, from a role. Errors: 22023 invalid argument, 42501 not the owner';

@@ -4,6 +4,9 @@
 -- them to others. If the tables belonged to the superuser, a trigger that the installing role creates would run as
 -- superuser.
 
+-- Lists the members of the extension (deptype e) that are routines, tables (relkind r, or p if partitioned) or views
+-- (relkind v). kind and name can be used in a command, as in "ALTER EXTENSION ... ADD kind name". A routine without an
+-- access control list gets the default for functions (f), which shows that PUBLIC may execute it.
 CREATE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -28,8 +31,23 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_member() IS
     'Internal: routines, tables and views of the extension, with their owners and access control lists';
 
--- A dump does not name the owner of an extension's tables, so a restore gives them to the role that runs it. The owner
--- cannot be inferred afterward, because a superuser may deliberately install into another role's schema.
+-- A dump does not name the owner of an extension's tables, so a restore gives them to the superuser who runs it. That
+-- superuser calls this function to return them to an ordinary role. The role must be named, because it cannot be
+-- inferred: a superuser may deliberately install into another role's schema.
+--
+-- Changing the tables' owner is not enough. pg_dump writes only the privileges that differ from those that an object
+-- had when it joined the extension. So steps 3 to 5 make the functions and views look as if new_owner had installed
+-- them, which keeps later dumps restorable.
+-- 1. Reject a caller who is not a superuser, a role that does not exist, and tables that Citus has distributed.
+-- 2. Transfer the tables, which must belong to a superuser or already to new_owner.
+-- 3. Revoke the privileges on the functions and views from every role but their owner. That takes three statements:
+--    one gives each grantor the grant option, one revokes with CASCADE, and one does both for the views' columns.
+-- 4. Raise an error if any of those privileges remains.
+-- 5. Give new_owner the grant option. Then remove each function and view from the extension and add it again, which
+--    records its current privileges as the initial ones.
+-- 6. Grant new_owner USAGE on the schema, and restore the privileges of the roles in idempotency_grant.
+--
+-- In an access control list, grantee 0 is PUBLIC. GRANT and REVOKE call a view a TABLE, hence the calls of replace().
 CREATE FUNCTION @extschema@.idempotency_set_owner(new_owner regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
@@ -121,7 +139,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_set_owner(regrole) IS
     'reapplies all grants; for a superuser. Errors: 22023 no such role, 42501 not a superuser, 55000 the tables are '
     'distributed or belong to another ordinary role, or a privilege on a function or view cannot be revoked';
 
--- The server's placeholder for the owner is not used, because it rejects a role name that contains a quote.
+-- The installation ends with three statements. The first gives the extension's tables to the installing role. The
+-- server's placeholder for that role is not used, because it rejects a role name that contains a quote.
 SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO %I', c.oid::regclass, r.rolname)))
   FROM pg_extension AS e
   JOIN pg_roles AS r ON r.oid = e.extowner
@@ -129,6 +148,8 @@ SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO
   JOIN pg_class AS c ON d.classid = 'pg_class'::regclass AND c.oid = d.objid AND c.relkind = 'r'
  WHERE e.extname = 'idempotency';
 
+-- ALTER DEFAULT PRIVILEGES may have given other roles privileges on the new routines, tables and views. The second
+-- statement revokes them from every role but the object's owner. Grantee 0 is PUBLIC.
 SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('REVOKE ALL ON %s FROM %s CASCADE', o.name,
            CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
   FROM pg_extension AS e
@@ -146,4 +167,5 @@ SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('REVOKE ALL ON 
  CROSS JOIN LATERAL aclexplode(o.acl) AS a
  WHERE e.extname = 'idempotency' AND a.grantee <> o.owner;
 
+-- The third revokes PUBLIC's default privilege to execute functions, and gives the table owner the grant option.
 SELECT @extschema@.idempotency_sync_owner();

@@ -3,6 +3,11 @@
 -- The next three functions use only statements that Citus accepts on a reference table. They take the table's name from
 -- the type of their first argument, so that the schema can be renamed.
 
+-- Each round returns the operation's stored contract if there is one, and otherwise inserts the given contract, which
+-- the next round then reads. The inner FOR finds at most one row. If a concurrent insert wins, its contract is returned
+-- instead. A third round is needed only if another transaction drops that contract before it is read.
+--
+-- pg_typeof(contract) is the qualified name of the table, and ($1).* expands the row into its columns.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_insert_contract(contract @extschema@.operation_contract)
 RETURNS @extschema@.operation_contract
@@ -26,6 +31,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_insert_contract(@extschema@.operation_contract) IS
     'Internal: inserts a contract unless its operation has one, and returns the stored contract';
 
+-- Locks an operation's contract, and overwrites the settings that the JSON object changes names. Returns false if the
+-- operation has no contract. The caller passes a NULL contract, whose type supplies the table's name; the function then
+-- uses it as the variable for the stored row.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_update_contract(
     contract @extschema@.operation_contract,
@@ -53,6 +61,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_update_contract(@extschema@.operation_contract, text, jsonb) IS
     'Internal: implements idempotency_change_contract()';
 
+-- The caller passes a NULL contract, whose type supplies the table's name. The function then uses it as the variable
+-- for the deleted row.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_delete_contract(
     contract @extschema@.operation_contract,
@@ -96,6 +106,10 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_argument_settings() IS
     'Internal: names of the settings that are arguments of define_operation() and alter_operation()';
 
+-- define_operation() accepts an existing contract if its settings mean the same as the new ones. This function gives
+-- both a form in which they can be compared: the defaults are filled in, four intervals become seconds, and the arrays
+-- are sorted and have no duplicates. s.e is the contract with its defaults, and OFFSET 0 makes the planner compute it
+-- only once.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_comparable_settings(contract @extschema@.operation_contract) RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -122,6 +136,18 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_contract) IS
     'Internal: effective settings of a contract, normalized for comparison by define_operation()';
 
+-- Implements define_operation(), for which is_new is true, and alter_operation(). given holds their arguments, with
+-- NULL for a setting that was not passed. reset names the settings that alter_operation() returns to their defaults.
+-- Each SELECT of idempotency_raise() raises its error only if its WHERE clause holds.
+-- 1. Check the caller, default_values, the names in reset, and that a new operation has a name.
+-- 2. If is_new, insert the contract unless one exists. Then compare the stored settings with the given ones, and raise
+--    42710 with the names of those that differ.
+-- 3. Otherwise update the contract, with a JSON null for each name in reset and the value of each given setting. Raise
+--    42704 if there is no contract.
+-- 4. Check the intervals, and create the provider secret if a setting applies to attempts.
+--
+-- In steps 2 and 3, the write is a function call inside the statement that checks its result. CASE ensures that only
+-- one of the two writes runs, because AND does not guarantee an order of evaluation.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_write_contract(
     given @extschema@.operation_contract,
@@ -179,7 +205,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_write_contract(@extschema@.operation_contract, text[], bool) IS
     'Internal: inserts or changes a contract, for define_operation() and alter_operation()';
 
--- A cast would fail if the owner has added a column to the table.
+-- Converts the arguments of define_operation() or alter_operation() to a row of operation_contract. The table has more
+-- columns, and its owner may have added others, so a cast would fail. An assignment in PL/pgSQL sets them to NULL.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_as_contract(settings record, OUT contract @extschema@.operation_contract)
 LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE
@@ -192,6 +219,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_as_contract(record) IS
     'Internal: a contract whose first columns are the given settings, and whose other columns are NULL';
 
+-- The settings are in the order of the table's columns. The last two arguments of idempotency_write_contract() say that
+-- there is nothing to reset, and that the contract is new.
 -- Both editions.
 CREATE FUNCTION @extschema@.define_operation(
     operation text,
@@ -232,6 +261,8 @@ COMMENT ON FUNCTION @extschema@.define_operation(
     'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
     'settings, which are listed, 42501 not the owner';
 
+-- The settings are in the order of the table's columns, and NULL leaves a setting unchanged. The last argument of
+-- idempotency_write_contract() says that the contract is not new, so it must exist.
 -- Both editions.
 CREATE FUNCTION @extschema@.alter_operation(
     operation text,
@@ -272,6 +303,12 @@ COMMENT ON FUNCTION @extschema@.alter_operation(
     'Changes the settings that are passed, and resets those that reset names to their defaults. Existing records are '
     'compared as before. Errors: 22023 invalid value, 42704 not defined, 42501 not the owner';
 
+-- Creates or changes a contract. Each SELECT of idempotency_raise() raises its error only if its WHERE clause holds.
+-- 1. Check the caller, the operation, and the names and types of the settings. default_values comes first, because the
+--    later checks would convert a value of any size to text.
+-- 2. Insert a contract without settings, unless one exists, and check the setting reconcile against the stored contract.
+-- 3. Write the settings, which the table's constraint validates. That finds no row if the contract was just dropped.
+-- 4. Check the intervals, and create the provider secret if a setting applies to attempts.
 -- Both editions.
 CREATE FUNCTION @extschema@.configure_operation(operation text, settings jsonb) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
@@ -298,6 +335,7 @@ COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
     'Creates the contract of an operation or changes the named settings; JSON null resets a setting to its default. '
     'Errors: 22023 unknown setting or invalid value, 42501 not the owner';
 
+-- The call in the WHERE clause deletes the contract. The error is raised only if there was none.
 -- Both editions.
 CREATE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000

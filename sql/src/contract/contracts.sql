@@ -85,6 +85,9 @@ COMMENT ON COLUMN @extschema@.operation_contract.reconcile IS
 COMMENT ON CONSTRAINT operation_contract_pkey ON @extschema@.operation_contract IS 'One contract per operation';
 COMMENT ON INDEX @extschema@.operation_contract_pkey IS 'Used to look up a contract at the first call of each session';
 
+-- Functions that are reserved for the table owner call this first. The query has a row, and so raises the error, only
+-- if the current user is not the owner of operation_contract, which stands for all the tables. If the owner is a
+-- superuser, the tables may have come from a restore, so the hint then also mentions idempotency_set_owner().
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_require_owner() RETURNS void
 LANGUAGE sql STABLE PARALLEL UNSAFE
@@ -132,6 +135,22 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_built_in_operations() IS
     'Internal: names of the built-in operations';
 
+-- The CHECK constraint of operation_contract calls this function for every row that is written. It returns true or
+-- raises an error, so that the user gets a specific message. A restore runs it too, so it must accept every contract
+-- that an earlier release has accepted. Newer checks are in contract_settings.sql.
+--
+-- The first statement raises the error. Each row of VALUES is one check: its order, the condition under which it fails,
+-- a message and a hint. A setting that is NULL makes its condition NULL, and passes. Of the checks that fail, one with
+-- the lowest number is reported. Some need an explanation:
+--   2  A built-in operation may have only the listed settings.
+--   6  A SQLSTATE has five digits or capitals, and the first two are its class. The rejected classes are not errors
+--      (00 to 02), or are failures of the connection, the transaction or the server. 55P03 is a lock timeout.
+--   7  A JSON pointer is one or more names, each after a slash. In a name, ~ occurs only in the escapes ~0 and ~1.
+--   8  ">> 20" converts bytes to MiB.
+--   9  The path finds a member named * at any depth whose value is not an object.
+--
+-- The next two statements only warn (01000): about a retention of less than a day (86400 seconds), and about the
+-- classes 72 (snapshot failure) and F0 (configuration file error).
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_check_contract(contract @extschema@.operation_contract) RETURNS bool
 LANGUAGE sql STABLE PARALLEL UNSAFE
@@ -232,9 +251,11 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_contract(@extschema@.operation_contract) IS
     'Internal: validates a contract, for the check constraint of operation_contract';
 
--- Lists the columns because a whole-row reference would have a different type on a Citus shard. Columns that were added
--- after 0.3.0 are passed as NULL, as the server does for the constraint of an updated table. An update therefore need
--- not replace the constraint, which would read the table as a superuser.
+-- The constraint lists the columns, because a whole-row reference would have a different type on a Citus shard.
+--
+-- The final NULL stands for reconcile. When an update adds a column to the table, the server passes NULL for it in the
+-- existing constraint, and a new installation does the same here. An update therefore need not replace the constraint,
+-- which would read the table as a superuser.
 ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_check
     CHECK (@extschema@.idempotency_check_contract(ROW(
         operation, retention, tombstone_retention, retry_window, save_refusals, refusal_sqlstates, transient_statuses,
@@ -245,8 +266,11 @@ ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_che
 COMMENT ON CONSTRAINT operation_contract_check ON @extschema@.operation_contract IS
     'Validates every contract, also one that is written by SQL';
 
--- The table's CHECK constraint compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'
--- although that is negative in seconds. This function has no SET clause, so that the planner can inline it.
+-- The table's CHECK constraint compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'.
+-- A purge counts in seconds, with 365.25 days per year, and then that interval is negative. This function finds such
+-- intervals. LEAST ignores NULLs, and the 1 makes the result true if all four are NULL.
+--
+-- The function has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_are_positive(
     retention interval,
@@ -282,6 +306,9 @@ AS 'MODULE_PATHNAME', 'idempotency_contract_defaults_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_contract_defaults() IS
     'Internal: default settings of a contract, by name';
 
+-- Shows one row for each operation that is built in, has a stored contract, or both. The settings that the contract
+-- gives override the defaults, because || prefers its right operand. jsonb_populate_record() turns the merged object
+-- back into columns.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
     SELECT o.operation, o.built_in, o.defined,

@@ -2,6 +2,9 @@
 --
 -- Statements on the tables are dynamic, so that no function depends on a table that its owner may want to replace.
 
+-- The checks that the message imports and rename_subscriber() share. The caller must be the table owner, at READ
+-- COMMITTED. name is the subscriber that will get the records; the regular expression requires a character that is not
+-- white space. other is the caller's second required argument, and problem is the error message if that is NULL.
 CREATE FUNCTION @extschema@.idempotency_require_subscriber(
     name text,
     other text,
@@ -35,6 +38,12 @@ COMMENT ON FUNCTION @extschema@.idempotency_require_subscriber(text, text, text)
     'Internal: validates the arguments of import_messages(), find_import_conflicts() and rename_subscriber(), and the '
     'isolation level';
 
+-- Reads the messages that a subscriber has applied before it used the extension, and joins them with its records in
+-- accepted_message. query is the result of idempotency_import_source(), with the columns message_id, accepted_at and
+-- invalid. In the statement, the first placeholder is that query, and the second is the extension's schema.
+--
+-- Returns every row of the query. is_known says whether the message already has a record. conflict is the first reason
+-- why the row cannot be imported, or NULL. A record with the same time is no conflict, so an import can be repeated.
 CREATE FUNCTION @extschema@.idempotency_read_history(
     subscriber text,
     query text,
@@ -82,6 +91,13 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_read_history(text, text, text) IS
     'Internal: reads and validates the messages of a query, for import_messages() and find_import_conflicts()';
 
+-- Inserts a record for each message of idempotency_read_history() that has none, or inserts nothing if any row has a
+-- conflict. import_messages() raises its errors from the three counts:
+--   conflicts  the rows that cannot be imported
+--   new        the rows that had no record when they were read
+--   written    the records inserted. Without conflicts, fewer than new means that a consumer has just accepted a message
+--
+-- The new records have past times, so the function then makes the next purge read the whole table.
 CREATE FUNCTION @extschema@.idempotency_import_history(
     subscriber text,
     query text,
@@ -124,6 +140,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_history(text, text, text) IS
     'Internal: inserts the records of a query, for import_messages()';
 
+-- Checks the arguments, and the columns of the user's query without reading a row (the 0). Then it reads the query as
+-- import_messages() does, with the columns converted by idempotency_import_source(), and returns the conflicts.
 CREATE FUNCTION @extschema@.find_import_conflicts(
     subscriber text,
     query text,
@@ -149,6 +167,11 @@ COMMENT ON FUNCTION @extschema@.find_import_conflicts(text, text, text) IS
     'Lists the messages that import_messages() would reject; writes nothing. Errors: those of the query, 22023 '
     'invalid argument, 42501 not the owner, 55000 not at READ COMMITTED';
 
+-- Checks the arguments, and the columns of the user's query without reading a row (the 0). Then it converts the columns
+-- with idempotency_import_source(), and inserts the records with idempotency_import_history().
+--
+-- The two subqueries in the WHERE clause check the counts that the insert returns. Each raises its error if its own
+-- condition holds, which rolls the import back. Otherwise it has no row, so that IS NULL is true.
 CREATE FUNCTION @extschema@.import_messages(
     subscriber text,
     query text,
@@ -179,6 +202,14 @@ COMMENT ON FUNCTION @extschema@.import_messages(text, text, text) IS
     '22023 invalid argument, or conflicts, 40001 a message was accepted concurrently, 42501 not the owner, 55000 not '
     'at READ COMMITTED';
 
+-- Does the work of rename_subscriber(): moves a subscriber's rows in the three message tables to new_name.
+-- 1. Lock the three tables.
+-- 2. Return NULL if new_name already has a row in any of them.
+-- 3. For each table, build and run a statement that changes the subscriber. It also keeps the row's digest usable, and
+--    adjusts its time so that the retention does not end earlier than it would have.
+--
+-- Citus cannot update a distribution column, so there the rows are copied and then deleted. The copy takes its columns
+-- from the catalog, because the table's owner may have added some.
 CREATE FUNCTION @extschema@.idempotency_rename_history(
     subscriber text,
     new_name text
@@ -262,6 +293,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_rename_history(text, text) IS
     'Internal: renames a subscriber and returns the number of its records, NULL if the new name has records, for '
     'rename_subscriber()';
 
+-- Only the new name is validated in full, so that records under a name that is no longer valid can still be moved.
+-- idempotency_rename_history() returns NULL if the new name is taken, and the subquery then raises the error. Otherwise
+-- the subquery has no row, so that IS NULL is true.
 CREATE FUNCTION @extschema@.rename_subscriber(
     subscriber text,
     new_name text

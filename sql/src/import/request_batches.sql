@@ -1,5 +1,8 @@
 -- Validates the rows of a request import, and inserts them in batches.
 
+-- Checks one row of an import as a first call would, and writes nothing. If the row is invalid, conflict says why and
+-- the other results are NULL. Otherwise is_held says whether a running transaction holds the key, and the last three
+-- results are the values for the record's columns request, comparison and response.
 CREATE FUNCTION @extschema@.idempotency_imported(
     scope text,
     operation text,
@@ -37,6 +40,16 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_has_record(text, text, text) 
     'Internal: whether a key has a record. Used on Citus, which cannot join an arbitrary query with a distributed '
     'table';
 
+-- Reads the rows of a request import, for idempotency_import_batches() and find_request_import_conflicts(). query is the
+-- result of idempotency_import_source(). It runs with query_path as the search_path, so the statement around it
+-- qualifies every name. That statement:
+-- 1. runs the query (given), and finds the keys that occur more than once (repeated);
+-- 2. omits the keys that already have a record. OFFSET 0 makes that happen before the next step;
+-- 3. validates each remaining row with idempotency_imported(), which also returns the values to store;
+-- 4. sets conflict to the first reason why the row cannot be imported, or to NULL.
+--
+-- If max_rows is NULL, all those rows are returned. Otherwise at most max_rows are, and rows that have no response or
+-- whose key another transaction holds are left out, so that they do not use up the limit.
 CREATE FUNCTION @extschema@.idempotency_read_requests(
     operation text,
     query text,
@@ -105,6 +118,12 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_requests(text, text, text, int4
     'Internal: validates the rows of an import source that have no record, and returns them as they would be stored. '
     'With max_rows, skips held keys and rows without a response';
 
+-- Groups the rows of idempotency_read_requests() into batches for idempotency_import_batch(), in key order. Each result
+-- row is one batch, as parallel arrays with one element per request. A batch ends at batch_size requests or at 8 MiB.
+--
+-- A row with a conflict is only counted. At the end, the function warns if some rows merely have no response yet, and
+-- raises an error if there is any other conflict. RETURN NEXT collects all batches before the caller sees the first, so
+-- after that error nothing has been imported.
 CREATE FUNCTION @extschema@.idempotency_import_batches(
     operation text,
     query text,
@@ -177,6 +196,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_batches(text, text, text, int
     'Internal: groups the rows of idempotency_read_requests() into batches in key order. Fails before returning any '
     'if one is unusable';
 
+-- Citus forwards a SET LOCAL command to its workers only while citus.propagate_set_commands is "local". So this function
+-- changes that setting for the one command, and then restores it. Without Citus, the setting is NULL and is left alone.
 CREATE FUNCTION @extschema@.idempotency_import_set_lock_timeout(milliseconds int4) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -192,6 +213,19 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_set_lock_timeout(int4) IS
     'Internal: sets lock_timeout for the current transaction, including its connections to Citus workers';
 
+-- Inserts one batch of a request import as completed records, while the application may be using the same keys. A key
+-- is "held" if a running transaction has inserted it and not yet committed. The batch arrives as parallel arrays. On
+-- return, they contain only the rows that are still held, for the caller to try again, and written counts the new
+-- records. The variables free and held are lists of positions in those arrays.
+-- 1. Divide the rows into free and held. idempotency_imported() reports that for a key; its other arguments are dummies.
+-- 2. Insert the free rows, step rows at a time, with a lock timeout of 100 ms. A timeout means that one of them is held
+--    after all. So halve step until that row is alone, and move it to held. After a success, double step again.
+-- 3. If may_wait is set and nothing was inserted, wait for the first held key and try to insert it. The wait ends with
+--    55P03 after the operation's wait_timeout or the session's lock_timeout, whichever is shorter.
+-- 4. Restore lock_timeout. Make the next purge read the whole table, because the new records have past times.
+-- 5. Reduce the arrays to the held rows.
+--
+-- All timeouts are in milliseconds, and 2147483647 is the largest int4.
 CREATE FUNCTION @extschema@.idempotency_import_batch(
     operation text,
     may_wait bool,

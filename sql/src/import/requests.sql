@@ -1,5 +1,13 @@
 -- Imports requests from an application's existing key table. For the owner of the extension's tables.
 
+-- Does the work of import_requests(), which the user calls until it returns 0. So written may be 0 only if no key is
+-- left to import, even if running transactions hold some of the keys. The outer loop therefore makes up to two passes:
+-- 1. With row_limit = max_rows, read that many rows whose keys are not held, and insert each batch without waiting.
+-- 2. If that inserted nothing, read all remaining rows, with row_limit NULL. idempotency_import_batch() now waits for
+--    one held key, and replaces b with the rows that are still held. The innermost loop repeats that until a record is
+--    written or the batch is empty. The pass stops at the first batch that writes a record.
+--
+-- query is the result of idempotency_import_source(). conflicts is always 0, because a conflict raises an error.
 CREATE FUNCTION @extschema@.idempotency_write_requests(
     operation text,
     query text,
@@ -41,6 +49,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_write_requests(text, text, int4, text) IS
     'Internal: inserts up to max_rows records of an import source, for import_requests(). Conflicts raise an error';
 
+-- Raises an error unless the caller is the table owner, the operation can be imported, and the user's query returns six
+-- columns that can be cast to the listed types. That last check reads at most max_rows rows, with query_path as the
+-- search_path.
 CREATE FUNCTION @extschema@.idempotency_require_import(
     operation text,
     query text,
@@ -67,6 +78,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_import(text, text, text, int4) IS
     'Internal: validates the arguments of import_requests() and find_request_import_conflicts()';
 
+-- Every request import starts here. The first statement checks the arguments, and reads 0 rows of the user's query. The
+-- second returns that query wrapped in one that has these column names and types.
 CREATE FUNCTION @extschema@.idempotency_request_import_source(operation text, query text, query_path text) RETURNS text
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -124,8 +137,14 @@ COMMENT ON FUNCTION @extschema@.import_requests(text, text, int4, text) IS
     'if only held keys remain. Errors: 22023 invalid argument, or conflicts, 42501 not the owner, 55P03 key held by '
     'another transaction';
 
--- commit_error is the message of a COMMIT that the procedure tried inside an exception block, where it always fails. If
--- the procedure cannot commit at all, that message equals the one that COMMIT raises in this function, in any language.
+-- import_all_requests() cannot commit inside a transaction block, and should then fail with a helpful error. It cannot
+-- simply catch the server's error: inside an exception block, COMMIT always fails with the same SQLSTATE. Only the
+-- message shows whether the exception block is the sole obstacle, and messages are translated.
+--
+-- So the procedure passes the message that it got as commit_error. A function can never commit, so the COMMIT here
+-- yields the message for "cannot commit at all" in the session's language. If the two are equal, the procedure cannot
+-- commit either.
+--
 -- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
 CREATE FUNCTION @extschema@.idempotency_import_require_commit(commit_error text) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -146,7 +165,17 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_require_commit(text) IS
     'Internal: raises an error if import_all_requests() cannot commit';
 
--- A procedure with a SET clause cannot commit, so every name in this one is qualified.
+-- Imports all rows of the user's query while the application keeps running. It commits after each batch, so that the
+-- imported keys are not locked for long. A key that a running transaction holds is postponed: the variable held carries
+-- such rows from batch to batch, and held.written is the number of records that the last insert created.
+-- 1. Check batch_size, and check with a trial COMMIT that the caller is not inside a transaction block.
+-- 2. Start a transaction at READ COMMITTED, a level that COMMIT AND CHAIN keeps. Validate and wrap the query.
+-- 3. Read the query once, into batches. remaining counts the rows of the batches that are still to come.
+-- 4. Insert each batch together with the held rows, without waiting (the argument false), and commit.
+-- 5. After the last batch, or if more rows are held than the batch had, wait for held keys (the argument true), with a
+--    commit after each call.
+--
+-- A procedure with a SET clause cannot commit, so this one has no search_path and qualifies every name.
 CREATE PROCEDURE @extschema@.import_all_requests(
     operation text,
     query text,

@@ -1,6 +1,8 @@
 -- Converts the columns of an import's query, for the import of requests and of messages.
 
--- One function per type, because another role's overload could capture the calls of a polymorphic function.
+-- This function and the next two return NULL for an invalid value, so that an import can list the row as a conflict
+-- instead of failing. There is one per type, because another role's overload could capture the calls of a polymorphic
+-- function.
 CREATE FUNCTION @extschema@.idempotency_import_jsonb(value text) RETURNS jsonb
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -27,8 +29,13 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
     'Internal: converts text to int4, or returns NULL if it is not valid';
 
--- The dates are checked as they are converted, so that the import's query need not run again. The local setting
--- idempotency_import.has_warned limits an import to one warning.
+-- Converts a time that an import's query returns in another type, usually as text. An invalid time becomes NULL, which
+-- the import lists as a conflict.
+--
+-- A date such as 03/04/2027 depends on DateStyle, and a record with a misread date can be purged early. So the function
+-- also reads the value with each order of day, month and year, and warns if one gives another valid time. Checking here
+-- spares the import a second run of its query. The transaction-local setting idempotency_import.has_warned limits an
+-- import to one warning. The regular expression allows a quote before the year, for a value that was a JSON string.
 CREATE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -71,6 +78,15 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
     'Internal: converts text to timestamptz, or returns NULL if it is not valid. Warns about an ambiguous date';
 
+-- An import reads a query that the user has written, whose columns can have any names and types. This function returns
+-- the text of a query that wraps it, and converts its columns, by position, to the given names and types:
+--     SELECT q.id::text COLLATE "C" AS id, ..., CASE ... END AS invalid FROM (query) AS q (id, ...)
+-- The column invalid is NULL, or says which of the row's values cannot be converted. query_path is the search_path of
+-- the user's query.
+-- 1. Find the type and collation of each column, without reading any row.
+-- 2. Choose each column's conversion: a plain cast, or idempotency_import_TYPE() if a value could be invalid.
+-- 3. Warn about a column whose meaning the conversion may change: an identifier that did not compare like text, or a
+--    time without a zone.
 CREATE FUNCTION @extschema@.idempotency_import_source(
     query text,
     query_path text,
