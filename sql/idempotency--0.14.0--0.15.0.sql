@@ -122,6 +122,284 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.14.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_source(
+    query text,
+    query_path text,
+    names text[],
+    types text[]
+) RETURNS text
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The line break ends any comment on the query's last line.
+    source CONSTANT text := format(E'(%s\n) AS q (%s)', query, array_to_string(names, ', '));
+    type_of_each text;
+    collation_of_each text;
+    probe text;
+    source_types regtype[];
+    collations oid[];
+    given text;
+    expression text;
+    problem text;
+    columns text[];
+    -- The branches of the CASE for the column invalid. A CASE needs at least one.
+    checks text := 'WHEN false THEN NULL';
+BEGIN
+    PERFORM set_config('idempotency_import.has_warned', '', true);
+
+    -- COALESCE reduces a domain to its base type. The outer join yields a row without running the query.
+    SELECT string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
+           string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))', n), ', ')
+      INTO type_of_each, collation_of_each FROM unnest(names) AS n;
+    probe := format(
+        'SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
+        type_of_each, collation_of_each, source);
+    PERFORM set_config('search_path', query_path, true);
+    EXECUTE probe INTO source_types, collations;
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+
+    FOR i IN 1 .. cardinality(names) LOOP
+        expression := format('q.%s::pg_catalog.%s', names[i], types[i]);
+        -- The text columns are those that identify a record.
+        IF types[i] = 'text' THEN
+            expression := expression || ' COLLATE pg_catalog."C"';
+            IF source_types[i] <> ALL ('{text,varchar,name,int2,int4,int8}'::regtype[])
+               AND NOT EXISTS (SELECT FROM pg_enum AS e WHERE e.enumtypid = source_types[i]) THEN
+                RAISE WARNING '% is imported from type %, which does not compare like text', names[i], source_types[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Convert the value to text in the same way in this query and in your calls, as in '
+                                 'key::uuid::text or lower(key).';
+            ELSIF EXISTS (SELECT FROM pg_collation AS c WHERE c.oid = collations[i] AND NOT c.collisdeterministic) THEN
+                RAISE WARNING '% is imported from a column with a nondeterministic collation', names[i]
+                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
+                                   'would run again.',
+                          HINT = 'Normalize the value in the same way in this query and in your calls, as in '
+                                 'lower(key) COLLATE "C".';
+            END IF;
+        -- A conversion that can fail goes through text, so that an invalid value is reported instead of raising an
+        -- error. Other casts, such as from hstore to jsonb, are applied directly.
+        ELSIF source_types[i] <> types[i]::regtype
+              AND (source_types[i] = ANY ('{json,int8,numeric,float4,float8}'::regtype[])
+                   OR source_types[i] = 'jsonb'::regtype AND types[i] = 'int4'
+                   OR NOT EXISTS (SELECT FROM pg_cast AS c
+                                   WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
+            given := 'q.' || names[i];
+            -- As a status, 201.0 is valid, but 201.5 must not be rounded.
+            IF types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8,jsonb}'::regtype[]) THEN
+                given := format('pg_catalog.trim_scale(%s::pg_catalog.numeric)', given);
+            END IF;
+            expression := format('%s.idempotency_import_%s(%s::pg_catalog.text)', schema, types[i], given);
+            problem := format('%s cannot be converted to %s', names[i], types[i]::regtype);
+            checks := checks || format(' WHEN %s IS NOT NULL AND %s IS NULL THEN %L', given, expression, problem);
+        END IF;
+        IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
+           -- Test each month, because a time zone may differ from UTC only in summer.
+           AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
+                        WHERE date_part('timezone', t) <> 0) THEN
+            RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]
+                USING DETAIL = format('The values are read as times in the session''s zone, %s. If they are in '
+                                      'another zone, records can be purged early.', current_setting('TimeZone')),
+                      HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
+        END IF;
+        columns := columns || format('%s AS %s', expression, names[i]);
+    END LOOP;
+    RETURN format('SELECT %s, CASE %s END AS invalid FROM %s', array_to_string(columns, ', '), checks, source);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_read_requests(
+    operation text,
+    query text,
+    query_path text,
+    max_rows int4,
+    OUT scope text,
+    OUT request_key text,
+    OUT request jsonb,
+    OUT comparison jsonb,
+    OUT response jsonb,
+    OUT http_status int4,
+    OUT created_at timestamptz,
+    OUT conflict text
+) RETURNS SETOF record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    schema CONSTANT text :=
+        (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    is_distributed bool;
+    materialization text;
+    has_record text;
+    statement text;
+BEGIN
+    EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed
+      USING (schema || '.idempotency_record')::regclass;
+    -- With a limit it is cheaper to run the query twice: for all keys, to find duplicates, and for a few bodies.
+    materialization := CASE WHEN max_rows IS NULL OR is_distributed THEN 'MATERIALIZED' ELSE 'NOT MATERIALIZED' END;
+    -- Citus cannot join an arbitrary query with a distributed table, so there a function looks up each key.
+    IF is_distributed THEN
+        has_record := format('%s.idempotency_import_has_record(o.scope, $1, o.request_key)', schema);
+    ELSE
+        has_record := format('EXISTS (SELECT FROM %s.idempotency_record AS r
+                                   WHERE r.scope OPERATOR(pg_catalog.=) o.scope
+                                     AND r.operation OPERATOR(pg_catalog.=) $1
+                                     AND r.request_key OPERATOR(pg_catalog.=) o.request_key)', schema);
+    END IF;
+    -- $1 is the operation, and $2 is max_rows.
+    statement := format($statement$
+        WITH given AS %s (
+            %s
+        ), repeated AS MATERIALIZED (
+            SELECT g.scope, g.request_key FROM given AS g GROUP BY g.scope, g.request_key
+            HAVING pg_catalog.count(*) OPERATOR(pg_catalog.>) 1
+        )
+        SELECT g.scope, g.request_key, i.kept_request,
+               -- An unknown request is not compared, as with keep_request = nothing.
+               CASE WHEN g.request IS NULL THEN '{"version": 1, "nothing": true}' ELSE i.comparison END,
+               i.kept_response, COALESCE(g.http_status, 200), g.created_at,
+               CASE WHEN g.invalid IS NOT NULL THEN g.invalid
+                    WHEN g.response IS NULL THEN 'it has no response'
+                    WHEN i.conflict IS NOT NULL THEN i.conflict
+                    WHEN EXISTS (SELECT FROM repeated AS r WHERE r.scope OPERATOR(pg_catalog.=) g.scope
+                                    AND r.request_key OPERATOR(pg_catalog.=) g.request_key)
+                         THEN 'its key appears more than once'
+                    WHEN NOT COALESCE(pg_catalog.isfinite(g.created_at)
+                                      AND g.created_at OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp(), false)
+                         THEN 'its time is null, infinite or in the future' END
+          FROM (SELECT o.* FROM given AS o WHERE NOT %s OFFSET 0) AS g
+         CROSS JOIN LATERAL %s.idempotency_imported(g.scope, $1, g.request_key, g.request, g.response,
+                                                    COALESCE(g.http_status, 200)) AS i
+         WHERE $2 IS NULL OR g.invalid IS NOT NULL OR NOT (g.response IS NULL OR COALESCE(i.is_held, false))
+         LIMIT $2
+    $statement$, materialization, query, has_record, schema);
+    PERFORM set_config('search_path', query_path, true);
+    RETURN QUERY EXECUTE statement USING operation, max_rows;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_rename_history(
+    subscriber text,
+    new_name text
+) RETURNS int8
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+-- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT pg_catalog.text := (
+        SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
+         WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
+    tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
+    -- A digest includes the old subscriber name and cannot be recomputed, so that name is stored with it.
+    new_comparison CONSTANT pg_catalog.text := $value$
+        CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
+             ELSE r.comparison END$value$;
+    table_name pg_catalog.text;
+    is_taken pg_catalog.bool;
+    relation pg_catalog.regclass;
+    is_distributed pg_catalog.bool;
+    time_column pg_catalog.text;
+    new_time pg_catalog.text;
+    all_columns pg_catalog.text;
+    all_values pg_catalog.text;
+    assignments pg_catalog.text;
+    statement pg_catalog.text;
+    renamed pg_catalog.int8;
+    total pg_catalog.int8 := 0;
+BEGIN
+    IF pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool THEN
+        -- Fail before waiting for locks, with the server's message.
+        EXECUTE pg_catalog.format('SELECT %s.idempotency_raise($1, $2, $3, NULL::pg_catalog.text)', schema)
+          USING '25006', 'cannot execute UPDATE in a read-only transaction', 'Rename the subscriber on the primary.';
+    END IF;
+    -- Wait for running calls and block new ones. With a weaker lock, a call that has only read the table could still
+    -- insert under the old name.
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format('LOCK TABLE %s.%I IN ACCESS EXCLUSIVE MODE', schema, table_name);
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        EXECUTE pg_catalog.format(
+            'SELECT EXISTS (SELECT 1 FROM %s.%I AS r WHERE r.subscriber OPERATOR(pg_catalog.=) $1)', schema, table_name)
+           INTO is_taken USING new_name;
+        IF is_taken THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    FOREACH table_name IN ARRAY tables LOOP
+        relation := format('%s.%I', schema, table_name);
+        EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
+        time_column := CASE table_name WHEN 'processed_message' THEN 'processed_at' ELSE 'accepted_at' END;
+        IF is_distributed THEN
+            -- Citus does not expose xmin, which the other branch needs, so the retention starts again. The worker reads
+            -- its own clock, because it could misread the offset of the session's time zone in a parameter.
+            new_time := 'clock_timestamp()';
+        ELSE
+            -- Retention counts from when a row became visible, which may be known only by the xmin that the update
+            -- replaces. So store that time. Infinity means that it is not known yet; the current time is used then.
+            new_time := format($$COALESCE(NULLIF(%s.idempotency_visible_at(r.xmin, r.%I), 'infinity'),
+                                          GREATEST(r.%I, $4))$$, schema, time_column, time_column);
+        END IF;
+        -- new_value is NULL for a column that keeps its value, which the list of assignments therefore omits.
+        SELECT string_agg(c.name, ', '), string_agg(COALESCE(c.new_value, 'r.' || c.name), ', '),
+               string_agg(c.name || ' = ' || c.new_value, ', ')
+          INTO all_columns, all_values, assignments
+          FROM pg_attribute AS a, LATERAL (SELECT quote_ident(a.attname), CASE
+                   WHEN a.attname = 'subscriber' THEN '$2'
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN new_comparison
+                   WHEN a.attname = time_column THEN new_time
+               END) AS c (name, new_value)
+         WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        IF is_distributed THEN
+            statement := format('INSERT INTO %s (%s) SELECT %s FROM %s AS r WHERE r.subscriber = $1',
+                                relation, all_columns, all_values, relation);
+        ELSE
+            statement := format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation, assignments);
+        END IF;
+        EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
+        GET DIAGNOSTICS renamed = ROW_COUNT;
+        total := total + renamed;
+        IF is_distributed THEN
+            EXECUTE format('DELETE FROM %s AS r WHERE r.subscriber = $1', relation) USING subscriber;
+        ELSIF renamed > 0 AND table_name <> 'accepted_position' THEN
+            EXECUTE format('SELECT %s.idempotency_reset_summaries($1)', schema) USING table_name;
+        END IF;
+    END LOOP;
+    RETURN total;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_update_contract(
+    contract @extschema@.operation_contract,
+    operation text,
+    changes jsonb
+)
+RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    assignments text;
+BEGIN
+    EXECUTE format('SELECT * FROM %s WHERE operation = $1 FOR UPDATE', pg_typeof(contract)) INTO contract
+      USING operation;
+    IF contract.operation IS NULL THEN
+        RETURN false;
+    END IF;
+    -- Every column but operation is set from $2, which is the stored row with the changes applied.
+    SELECT string_agg(format('%1$I = ($2).%1$I', s), ', ') INTO assignments
+      FROM jsonb_object_keys(to_jsonb(contract) - 'operation') AS s;
+    EXECUTE format('UPDATE %s SET %s WHERE operation = $1', pg_typeof(contract), assignments)
+      USING operation, jsonb_populate_record(contract, changes);
+    RETURN true;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
     scope text,
     account_id int8,

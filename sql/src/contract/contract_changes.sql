@@ -45,15 +45,18 @@ LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET intervalstyle = postgres
 AS $function$
+DECLARE
+    assignments text;
 BEGIN
     EXECUTE format('SELECT * FROM %s WHERE operation = $1 FOR UPDATE', pg_typeof(contract)) INTO contract
       USING operation;
     IF contract.operation IS NULL THEN
         RETURN false;
     END IF;
-    EXECUTE format('UPDATE %s SET %s WHERE operation = $1', pg_typeof(contract),
-                   (SELECT string_agg(format('%1$I = ($2).%1$I', s), ', ')
-                      FROM jsonb_object_keys(to_jsonb(contract) - 'operation') AS s))
+    -- Every column but operation is set from $2, which is the stored row with the changes applied.
+    SELECT string_agg(format('%1$I = ($2).%1$I', s), ', ') INTO assignments
+      FROM jsonb_object_keys(to_jsonb(contract) - 'operation') AS s;
+    EXECUTE format('UPDATE %s SET %s WHERE operation = $1', pg_typeof(contract), assignments)
       USING operation, jsonb_populate_record(contract, changes);
     RETURN true;
 END
@@ -306,7 +309,7 @@ COMMENT ON FUNCTION @extschema@.alter_operation(
 -- Creates or changes a contract. Each SELECT of idempotency_raise() raises its error only if its WHERE clause holds.
 -- 1. Check the caller, the operation, and the names and types of the settings. default_values comes first, because the
 --    later checks would convert a value of any size to text.
--- 2. Insert a contract without settings, unless one exists, and check the setting reconcile against the stored contract.
+-- 2. Insert a contract without settings, unless one exists, and check the setting reconcile against the stored one.
 -- 3. Write the settings, which the table's constraint validates. That finds no row if the contract was just dropped.
 -- 4. Check the intervals, and create the provider secret if a setting applies to attempts.
 -- Both editions.

@@ -95,7 +95,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_history(text, text, text) IS
 -- conflict. import_messages() raises its errors from the three counts:
 --   conflicts  the rows that cannot be imported
 --   new        the rows that had no record when they were read
---   written    the records inserted. Without conflicts, fewer than new means that a consumer has just accepted a message
+--   written    the records inserted. If there is no conflict, fewer than new means that a consumer was running
 --
 -- The new records have past times, so the function then makes the next purge read the whole table.
 CREATE FUNCTION @extschema@.idempotency_import_history(
@@ -210,6 +210,8 @@ COMMENT ON FUNCTION @extschema@.import_messages(text, text, text) IS
 --
 -- Citus cannot update a distribution column, so there the rows are copied and then deleted. The copy takes its columns
 -- from the catalog, because the table's owner may have added some.
+--
+-- In the statement, $1 is the old name, $2 the new name, $3 the old name as JSON for a digest, and $4 the current time.
 CREATE FUNCTION @extschema@.idempotency_rename_history(
     subscriber text,
     new_name text
@@ -224,10 +226,19 @@ DECLARE
         SELECT e.extnamespace::pg_catalog.regnamespace FROM pg_catalog.pg_extension AS e
          WHERE e.extname OPERATOR(pg_catalog.=) 'idempotency');
     tables CONSTANT pg_catalog.text[] := ARRAY['processed_message', 'accepted_message', 'accepted_position'];
+    -- A digest includes the old subscriber name and cannot be recomputed, so that name is stored with it.
+    new_comparison CONSTANT pg_catalog.text := $value$
+        CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
+             ELSE r.comparison END$value$;
     table_name pg_catalog.text;
     is_taken pg_catalog.bool;
     relation pg_catalog.regclass;
     is_distributed pg_catalog.bool;
+    time_column pg_catalog.text;
+    new_time pg_catalog.text;
+    all_columns pg_catalog.text;
+    all_values pg_catalog.text;
+    assignments pg_catalog.text;
     statement pg_catalog.text;
     renamed pg_catalog.int8;
     total pg_catalog.int8 := 0;
@@ -253,30 +264,33 @@ BEGIN
     FOREACH table_name IN ARRAY tables LOOP
         relation := format('%s.%I', schema, table_name);
         EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed USING relation;
-        -- Citus cannot update a distribution column, so the rows are copied and then deleted.
-        SELECT CASE WHEN is_distributed
-                    THEN format('INSERT INTO %1$s (%2$s) SELECT %3$s FROM %1$s AS r WHERE r.subscriber = $1', relation,
-                                string_agg(quote_ident(a.attname), ', '),
-                                    string_agg(COALESCE(c.new_value, format('r.%I', a.attname)), ', '))
-                    ELSE format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation,
-                                string_agg(quote_ident(a.attname) || ' = ' || c.new_value, ', ')) END
-          INTO statement
-          FROM pg_attribute AS a, LATERAL (SELECT CASE
+        time_column := CASE table_name WHEN 'processed_message' THEN 'processed_at' ELSE 'accepted_at' END;
+        IF is_distributed THEN
+            -- Citus does not expose xmin, which the other branch needs, so the retention starts again. The worker reads
+            -- its own clock, because it could misread the offset of the session's time zone in a parameter.
+            new_time := 'clock_timestamp()';
+        ELSE
+            -- Retention counts from when a row became visible, which may be known only by the xmin that the update
+            -- replaces. So store that time. Infinity means that it is not known yet; the current time is used then.
+            new_time := format($$COALESCE(NULLIF(%s.idempotency_visible_at(r.xmin, r.%I), 'infinity'),
+                                          GREATEST(r.%I, $4))$$, schema, time_column, time_column);
+        END IF;
+        -- new_value is NULL for a column that keeps its value, which the list of assignments therefore omits.
+        SELECT string_agg(c.name, ', '), string_agg(COALESCE(c.new_value, 'r.' || c.name), ', '),
+               string_agg(c.name || ' = ' || c.new_value, ', ')
+          INTO all_columns, all_values, assignments
+          FROM pg_attribute AS a, LATERAL (SELECT quote_ident(a.attname), CASE
                    WHEN a.attname = 'subscriber' THEN '$2'
-                   -- A digest includes the old subscriber name and cannot be recomputed, so store that name with it.
-                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN $value$
-                       CASE WHEN r.comparison ? 'digest' AND NOT r.comparison ? 'digest_scope' THEN r.comparison || $3
-                            ELSE r.comparison END$value$
-                   WHEN a.attname <> CASE table_name WHEN 'processed_message' THEN 'processed_at'
-                                                     ELSE 'accepted_at' END THEN NULL
-                   -- Retention counts from the commit of a late transaction, which may be known only by the old row's
-                   -- xmin. Citus does not expose xmin, so there the retention starts again. The worker reads its own
-                   -- clock, because it could misread the offset of the session's time zone in a parameter.
-                   WHEN is_distributed THEN 'clock_timestamp()'
-                   ELSE format($$COALESCE(NULLIF(%2$s.idempotency_visible_at(r.xmin, r.%1$I), 'infinity'),
-                                          GREATEST(r.%1$I, $4))$$, a.attname, schema)
-               END) AS c (new_value)
+                   WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN new_comparison
+                   WHEN a.attname = time_column THEN new_time
+               END) AS c (name, new_value)
          WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+        IF is_distributed THEN
+            statement := format('INSERT INTO %s (%s) SELECT %s FROM %s AS r WHERE r.subscriber = $1',
+                                relation, all_columns, all_values, relation);
+        ELSE
+            statement := format('UPDATE %s AS r SET %s WHERE r.subscriber = $1', relation, assignments);
+        END IF;
         EXECUTE statement USING subscriber, new_name, jsonb_build_object('digest_scope', subscriber), clock_timestamp();
         GET DIAGNOSTICS renamed = ROW_COUNT;
         total := total + renamed;

@@ -40,8 +40,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_has_record(text, text, text) 
     'Internal: whether a key has a record. Used on Citus, which cannot join an arbitrary query with a distributed '
     'table';
 
--- Reads the rows of a request import, for idempotency_import_batches() and find_request_import_conflicts(). query is the
--- result of idempotency_import_source(). It runs with query_path as the search_path, so the statement around it
+-- Reads the rows of a request import, for idempotency_import_batches() and find_request_import_conflicts(). query is
+-- the result of idempotency_import_source(). It runs with query_path as the search_path, so the statement around it
 -- qualifies every name. That statement:
 -- 1. runs the query (given), and finds the keys that occur more than once (repeated);
 -- 2. omits the keys that already have a record. OFFSET 0 makes that happen before the next step;
@@ -71,10 +71,24 @@ DECLARE
     schema CONSTANT text :=
         (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
     is_distributed bool;
+    materialization text;
+    has_record text;
     statement text;
 BEGIN
     EXECUTE format('SELECT %s.idempotency_is_distributed($1)', schema) INTO is_distributed
       USING (schema || '.idempotency_record')::regclass;
+    -- With a limit it is cheaper to run the query twice: for all keys, to find duplicates, and for a few bodies.
+    materialization := CASE WHEN max_rows IS NULL OR is_distributed THEN 'MATERIALIZED' ELSE 'NOT MATERIALIZED' END;
+    -- Citus cannot join an arbitrary query with a distributed table, so there a function looks up each key.
+    IF is_distributed THEN
+        has_record := format('%s.idempotency_import_has_record(o.scope, $1, o.request_key)', schema);
+    ELSE
+        has_record := format('EXISTS (SELECT FROM %s.idempotency_record AS r
+                                   WHERE r.scope OPERATOR(pg_catalog.=) o.scope
+                                     AND r.operation OPERATOR(pg_catalog.=) $1
+                                     AND r.request_key OPERATOR(pg_catalog.=) o.request_key)', schema);
+    END IF;
+    -- $1 is the operation, and $2 is max_rows.
     statement := format($statement$
         WITH given AS %s (
             %s
@@ -100,16 +114,7 @@ BEGIN
                                                     COALESCE(g.http_status, 200)) AS i
          WHERE $2 IS NULL OR g.invalid IS NOT NULL OR NOT (g.response IS NULL OR COALESCE(i.is_held, false))
          LIMIT $2
-    $statement$,
-        -- With a limit it is cheaper to run the query twice: for all keys, to find duplicates, and for a few bodies.
-        CASE WHEN max_rows IS NULL OR is_distributed THEN 'MATERIALIZED' ELSE 'NOT MATERIALIZED' END,
-        query,
-        format(CASE WHEN is_distributed THEN '%s.idempotency_import_has_record(o.scope, $1, o.request_key)'
-                    ELSE 'EXISTS (SELECT FROM %s.idempotency_record AS r
-                                   WHERE r.scope OPERATOR(pg_catalog.=) o.scope
-                                     AND r.operation OPERATOR(pg_catalog.=) $1
-                                     AND r.request_key OPERATOR(pg_catalog.=) o.request_key)' END, schema),
-        schema);
+    $statement$, materialization, query, has_record, schema);
     PERFORM set_config('search_path', query_path, true);
     RETURN QUERY EXECUTE statement USING operation, max_rows;
 END
@@ -196,8 +201,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_batches(text, text, text, int
     'Internal: groups the rows of idempotency_read_requests() into batches in key order. Fails before returning any '
     'if one is unusable';
 
--- Citus forwards a SET LOCAL command to its workers only while citus.propagate_set_commands is "local". So this function
--- changes that setting for the one command, and then restores it. Without Citus, the setting is NULL and is left alone.
+-- Citus forwards a SET LOCAL command to its workers only while citus.propagate_set_commands is "local". So this
+-- function changes that setting for one command, and then restores it. Without Citus, it is NULL and is left alone.
 CREATE FUNCTION @extschema@.idempotency_import_set_lock_timeout(milliseconds int4) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -217,7 +222,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_set_lock_timeout(int4) IS
 -- is "held" if a running transaction has inserted it and not yet committed. The batch arrives as parallel arrays. On
 -- return, they contain only the rows that are still held, for the caller to try again, and written counts the new
 -- records. The variables free and held are lists of positions in those arrays.
--- 1. Divide the rows into free and held. idempotency_imported() reports that for a key; its other arguments are dummies.
+-- 1. Divide the rows into free and held. idempotency_imported() reports that; it gets a dummy request and response.
 -- 2. Insert the free rows, step rows at a time, with a lock timeout of 100 ms. A timeout means that one of them is held
 --    after all. So halve step until that row is alone, and move it to held. After a success, double step again.
 -- 3. If may_wait is set and nothing was inserted, wait for the first held key and try to insert it. The wait ends with

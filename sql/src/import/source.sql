@@ -99,25 +99,31 @@ AS $function$
 DECLARE
     schema CONSTANT text :=
         (SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The line break ends any comment on the query's last line.
     source CONSTANT text := format(E'(%s\n) AS q (%s)', query, array_to_string(names, ', '));
-    statement text;
+    type_of_each text;
+    collation_of_each text;
+    probe text;
     source_types regtype[];
     collations oid[];
     given text;
     expression text;
+    problem text;
     columns text[];
+    -- The branches of the CASE for the column invalid. A CASE needs at least one.
     checks text := 'WHEN false THEN NULL';
 BEGIN
     PERFORM set_config('idempotency_import.has_warned', '', true);
-    -- Find the query's column types. The outer join yields a row without running the query, and COALESCE reduces a
-    -- domain to its base type.
-    SELECT format('SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
-                  string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
-                  string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))',
-                                    n), ', '), source)
-      INTO statement FROM unnest(names) AS n;
+
+    -- COALESCE reduces a domain to its base type. The outer join yields a row without running the query.
+    SELECT string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
+           string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))', n), ', ')
+      INTO type_of_each, collation_of_each FROM unnest(names) AS n;
+    probe := format(
+        'SELECT ARRAY[%s], ARRAY[%s] FROM (SELECT) AS one LEFT JOIN (SELECT * FROM %s LIMIT 0) AS q ON true',
+        type_of_each, collation_of_each, source);
     PERFORM set_config('search_path', query_path, true);
-    EXECUTE statement INTO source_types, collations;
+    EXECUTE probe INTO source_types, collations;
     PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
 
     FOR i IN 1 .. cardinality(names) LOOP
@@ -146,13 +152,14 @@ BEGIN
                    OR source_types[i] = 'jsonb'::regtype AND types[i] = 'int4'
                    OR NOT EXISTS (SELECT FROM pg_cast AS c
                                    WHERE c.castsource = source_types[i] AND c.casttarget = types[i]::regtype)) THEN
+            given := 'q.' || names[i];
             -- As a status, 201.0 is valid, but 201.5 must not be rounded.
-            given := format(
-                CASE WHEN types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8,jsonb}'::regtype[])
-                     THEN 'pg_catalog.trim_scale(q.%s::pg_catalog.numeric)' ELSE 'q.%s' END, names[i]);
+            IF types[i] = 'int4' AND source_types[i] = ANY ('{numeric,float4,float8,jsonb}'::regtype[]) THEN
+                given := format('pg_catalog.trim_scale(%s::pg_catalog.numeric)', given);
+            END IF;
             expression := format('%s.idempotency_import_%s(%s::pg_catalog.text)', schema, types[i], given);
-            checks := checks || format(' WHEN %s IS NOT NULL AND %s IS NULL THEN %L', given, expression,
-                                       format('%s cannot be converted to %s', names[i], types[i]::regtype));
+            problem := format('%s cannot be converted to %s', names[i], types[i]::regtype);
+            checks := checks || format(' WHEN %s IS NOT NULL AND %s IS NULL THEN %L', given, expression, problem);
         END IF;
         IF types[i] = 'timestamptz' AND source_types[i] IN ('timestamp'::regtype, 'date'::regtype)
            -- Test each month, because a time zone may differ from UTC only in summer.
