@@ -12,6 +12,7 @@ import { getRequestListener } from '@hono/node-server';
 import Fastify from 'fastify';
 import { Hono } from 'hono';
 import { bodyLimit } from 'hono/body-limit';
+import { methodOverride } from 'hono/method-override';
 import multer from 'multer';
 import * as fastify from 'pg-idempotency/fastify';
 import * as web from 'pg-idempotency/fetch';
@@ -185,6 +186,35 @@ for (const mode of ['transaction', 'attempt']) {
       });
     }
 
+    test('hono: methodOverride can remove the only field of a form', async () => {
+      const { post } = await deploy(mode, (options) => {
+        const app = new Hono().use(hono.captureResponse);
+        app.use(methodOverride({ app })).delete('/', hono.idempotency(options)(), (c) => c.text('deleted'));
+        return getRequestListener(app.fetch);
+      });
+      const form = '_method=DELETE';
+      const headers = { 'content-type': 'application/x-www-form-urlencoded', 'content-length': form.length };
+      assert.deepEqual([await post(form, headers), await post(form, headers)], ['deleted', 'replayed deleted']);
+    });
+
+    test('hono: an internal request counts although the client of the outer one has left', async () => {
+      const before = outlasting();
+      const build = (options, _, handle) => {
+        const app = new Hono().use(hono.captureResponse);
+        const inner = { method: 'POST', body: NINE, headers: { 'idempotency-key': 'k' } };
+        app.post('/inner', hono.idempotency(options)(), async (c) => c.text(await handle(c.req.text())));
+        app.post('/', onHono(before), (c) => app.request('/inner', inner, c.env));
+        return getRequestListener(app.fetch);
+      };
+      const { open, bodies, outcomes } = await deploy(mode, build, before, true);
+      const { stream, cancel } = open();
+      stream.write(FIVE.slice(0, 5));
+      await until(() => before.request);
+      cancel();
+      await until(() => outcomes.length);
+      assert.deepEqual(bodies, [NINE]);
+    });
+
     const withHook = (options, hook, handle) => withFastify(options, (app) => app.addHook('preParsing', hook), handle);
 
     test("fastify: the application's preParsing hook can read the body", async () => {
@@ -206,6 +236,19 @@ for (const mode of ['transaction', 'attempt']) {
         Object.assign(Readable.from(['{}']), { receivedEncodedLength: (await buffer(body)).length }),
       );
       assert.equal(await post(FIVE), 500);
+    });
+
+    test('fastify: the hook can keep the body in rawBody, and pass on null', async () => {
+      const prepare = (app) =>
+        app
+          .addHook('preParsing', async ({ raw }, _reply, body) => {
+            raw.rawBody = await buffer(body);
+            return null;
+          })
+          .addContentTypeParser('text/csv', async ({ raw }) => String(raw.rawBody));
+      const { post } = await deploy(mode, (options, _, handle) => withFastify(options, prepare, handle));
+      const headers = { 'content-type': 'text/csv' };
+      assert.deepEqual([await post(FIVE, headers), await post(NINE, headers)], [FIVE, 422]);
     });
 
     test("fastify: spreading the adapter's options keeps a route's onRequest hook", async () => {

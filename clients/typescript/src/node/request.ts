@@ -77,9 +77,9 @@ export function observeBody(request: IncomingMessage): void {
 }
 
 /** If the request was read unobserved, hashes the stream that replaces it. That counts once a parser has read it all. */
-export function observeCopy(request: Observed, copy: Readable): void {
+export function observeCopy(request: Observed, copy: Readable | null): void {
+  if (typeof copy?.once !== 'function') return; // Fastify also accepts a value that only a custom parser understands.
   if (request[OBSERVATION] || !request.readableDidRead || copy.readableDidRead || !mayHaveKey(request)) return;
-  if (typeof copy.once !== 'function') return; // Fastify also accepts a value that only a custom parser understands.
   const observation = hashWhileRead(copy, request);
   const { 'content-length': length, 'content-encoding': encoding } = request.headers;
   copy.once('end', () => {

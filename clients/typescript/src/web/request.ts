@@ -54,6 +54,9 @@ export async function webFingerprint(
  */
 function requireWholeBody(request: Request, size: number, declared: number, incoming?: IncomingMessage): void {
   const source = sourceOf(request);
+  // An application can dispatch its own request with the same environment, as Hono's methodOverride does. Unless that
+  // request lacks declared bytes, the state of Node's request says nothing about its body.
+  if (incoming && !(size < declared) && !hasSameTarget(request, incoming)) incoming = undefined;
   incoming ??= source;
   const isShort = size < declared || (!size && request.headers.has('transfer-encoding'));
   if (incoming ? isCut(incoming) : isShort && request.signal.aborted) throw incompleteError();
@@ -66,6 +69,10 @@ function requireWholeBody(request: Request, size: number, declared: number, inco
     );
   }
 }
+
+/** Whether both have the same method and path. An application that is mounted under a prefix sees the path's end. */
+const hasSameTarget = ({ method, url }: Request, incoming: IncomingMessage): boolean =>
+  method === incoming.method && (incoming.url ?? '').split('?')[0].endsWith(new URL(url).pathname);
 
 /** Returns the Node request from which an unmodified request of Hono's server reads. It is kept under a symbol. */
 function sourceOf(request: Request): (IncomingMessage & { rawBody?: unknown }) | undefined {
