@@ -234,7 +234,8 @@ DECLARE
     is_taken pg_catalog.bool;
     relation pg_catalog.regclass;
     is_distributed pg_catalog.bool;
-    time_column pg_catalog.text;
+    -- It is compared with attname, so it must not take the arguments' collation.
+    time_column pg_catalog.text COLLATE "C";
     new_time pg_catalog.text;
     all_columns pg_catalog.text;
     all_values pg_catalog.text;

@@ -49,7 +49,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_has_record(text, text, text) 
 -- 4. sets conflict to the first reason why the row cannot be imported, or to NULL.
 --
 -- If max_rows is NULL, all those rows are returned. Otherwise at most max_rows are, and rows that have no response or
--- whose key another transaction holds are left out, so that they do not use up the limit.
+-- whose key another transaction holds are left out, so that they do not use up the limit. A row with a value that
+-- cannot be converted is still returned.
 CREATE FUNCTION @extschema@.idempotency_read_requests(
     operation text,
     query text,
@@ -226,7 +227,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_set_lock_timeout(int4) IS
 -- 2. Insert the free rows, step rows at a time, with a lock timeout of 100 ms. A timeout means that one of them is held
 --    after all. So halve step until that row is alone, and move it to held. After a success, double step again.
 -- 3. If may_wait is set and nothing was inserted, wait for the first held key and try to insert it. The wait ends with
---    55P03 after the operation's wait_timeout or the session's lock_timeout, whichever is shorter.
+--    55P03 after the wait_timeout of the contract or else of the session, or after lock_timeout if that is shorter.
 -- 4. Restore lock_timeout. Make the next purge read the whole table, because the new records have past times.
 -- 5. Reduce the arrays to the held rows.
 --
