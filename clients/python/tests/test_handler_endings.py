@@ -233,8 +233,11 @@ async def call_asgi(app, key):
         sent.append(message)
 
     async with asyncio.timeout(120):
-        with suppress(Exception):  # A server logs it.
+        try:
             await app(scope, receive, send)
+        except Exception:  # A server logs it, and responds with 500 if the application has not responded.
+            if not sent:
+                return 500, None
     assert [message["type"] for message in sent].count("http.response.start") == 1
     is_whole = len(sent) > 1 and not sent[-1].get("more_body")
     return sent[0]["status"], b"".join(message.get("body", b"") for message in sent) if is_whole else None
@@ -257,12 +260,19 @@ def outcome(database, send, key):
 
 
 def check(database, monkeypatch, create, mode, ending):
+    """Returns the rows that the protected route has committed."""
     database.execute("DELETE FROM entry")
     expected, expected_rows = outcome(database, create(ending, None, monkeypatch), "ignored")
     database.execute("DELETE FROM entry")
     send, key = create(ending, {"mode": mode, "scope": lambda: "ada"}, monkeypatch), uuid.uuid4().hex
     response, written = first = outcome(database, send, key)
     status, _ = response
+    if (mode, ending.middleware, status) == ("transaction", "raises", 303):
+        # The middleware fails after the route has committed or rolled back, and the error handler redirects either
+        # way. The manual lists this limit. The rows must be those of the route's own response.
+        own_rows = check(database, monkeypatch, create, mode, ending._replace(middleware="none"))
+        assert (response, written) == (expected, own_rows), ending
+        return written
     # These errors reach a handler for all exceptions only after the request has rolled back or become unknown.
     is_unexpected = ending.action.startswith("returns ") or (create is fastapi_app and ending.action == "raises")
     if create is django_app and ending.action == "returns a wrong type":  # Without the adapter, the server fails.
@@ -280,6 +290,7 @@ def check(database, monkeypatch, create, mode, ending):
         # The row is unique, so a second run would fail. A late failure can leave an attempt unknown.
         if " fails" not in ending.action and not (is_unexpected and mode == "attempt"):
             assert outcome(database, send, key) == first, ending
+    return written
 
 
 @pytest.mark.parametrize("mode", ["transaction", "attempt"])
