@@ -632,6 +632,275 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_has_access(text, text) IS
     'Returns whether the current user has an access level for a scope, or for all scopes if none is given; reads only';
 
+CREATE FUNCTION @extschema@.idempotency_contracts_query(schema regnamespace) RETURNS text
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT format('TABLE %s.operation_contract', schema);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_contracts_query(regnamespace) IS
+    'Internal: query for the rows of operation_contract, for idempotency_distributed_queries()';
+
+CREATE FUNCTION @extschema@.idempotency_unfinished_query(schema regnamespace, may_read text) RETURNS text
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT format('SELECT * FROM %s.idempotency_unfinished_attempt AS k WHERE %s', schema, may_read);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_unfinished_query(regnamespace, text) IS
+    'Internal: query for the rows of idempotency_unfinished_attempt, for idempotency_distributed_queries()';
+
+CREATE FUNCTION @extschema@.idempotency_events_query(schema regnamespace, may_operate text) RETURNS text
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT format($$
+               SELECT scope, operation, request_key, happened_at, event, attempt, token, note, role, login_role,
+                      application_name, entry_id
+                 FROM %s.idempotency_attempt_history AS k
+                WHERE %s
+               $$, schema, may_operate);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_events_query(regnamespace, text) IS
+    'Internal: query for the rows of idempotency_attempt_events, for idempotency_distributed_queries()';
+
+CREATE FUNCTION @extschema@.idempotency_prepared_query(schema regnamespace) RETURNS text
+LANGUAGE sql STABLE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE WHEN to_regclass('pg_catalog.pg_dist_node') IS NULL THEN format('TABLE %s', local_view)
+           ELSE format($$
+               SELECT p.since, %s, p.next_statement
+                 FROM run_command_on_all_nodes(%L) AS r
+                CROSS JOIN LATERAL jsonb_populate_recordset(NULL::%s, CASE WHEN r.success THEN r.result::jsonb
+                          ELSE jsonb_build_array(jsonb_build_object(
+                                   'since', clock_timestamp(),
+                                   'situation', 'Could not list the prepared transactions.',
+                                   'next_statement', 'SELECT * FROM citus_check_cluster_node_health();')) END) AS p
+               $$, situation_with_node, rows_as_json, local_view) END
+      FROM format('%s.idempotency_prepared_transaction', schema) AS local_view,
+           format($$SELECT COALESCE(pg_catalog.jsonb_agg(p), '[]') FROM %s AS p$$, local_view) AS rows_as_json,
+           (VALUES ($$format('On Citus node %s: %s', r.nodeid, p.situation)$$)) AS v (situation_with_node);
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_prepared_query(regnamespace) IS
+    'Internal: query for the rows of idempotency_prepared_transaction on all nodes, for '
+    'idempotency_distributed_queries()';
+
+CREATE FUNCTION @extschema@.idempotency_keys_queries(
+    schema regnamespace,
+    may_read text,
+    may_support text,
+    may_operate text,
+    shows_accounts bool
+) RETURNS SETOF text
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH layout (table_name, is_shown, columns) AS (
+        VALUES ('idempotency_record', true,
+                'scope, operation, request_key, state, created_at, completed_at, http_status, request, response'),
+               ('request_result', shows_accounts,
+                $$account_id::text, 'debit:v1', request_key, {state}, created_at,
+                  CASE WHEN {state} <> 'pending' THEN created_at END,
+                  CASE WHEN {state} = 'completed' THEN 200 END,
+                  CASE WHEN {state} IN ('pending', 'completed') THEN request END,
+                  CASE WHEN {state} = 'completed' THEN response END$$),
+               ('processed_message', shows_accounts,
+                $$subscriber, 'consume:v1', message_id::text, {state}, processed_at, processed_at, NULL::int4,
+                  jsonb_build_object('account_id', account_id, 'amount', amount, 'message', message), NULL::jsonb$$),
+               ('accepted_message', true,
+                $$subscriber, 'accept:v1', message_id, {state}, accepted_at, accepted_at, NULL::int4,
+                  CASE WHEN {state} = 'completed' THEN message END, NULL::jsonb$$)
+    ), part AS (
+        SELECT format('SELECT %s, %s FROM %s.%I AS r', common_columns, other_columns, schema, t.table_name) AS records,
+               format($$CASE WHEN %1$s THEN k.request END,
+                        CASE WHEN %1$s THEN k.response END,
+                        CASE WHEN %1$s THEN k.message END,
+                        CASE WHEN %1$s THEN k.detail END,
+                        CASE WHEN %1$s THEN k.hint END,
+                        CASE WHEN %2$s THEN k.token END,
+                        CASE WHEN %1$s THEN k.recovery_data END,
+                        CASE WHEN %1$s THEN k.provider_key END$$, may_support, may_operate) AS masked_columns
+          FROM @extschema@.idempotency_record_tables() AS t
+          JOIN layout AS l ON l.table_name = t.table_name
+         CROSS JOIN replace(t.state, '{schema}', schema::text) AS record_state
+         CROSS JOIN replace(l.columns, '{state}', record_state) AS common_columns
+         CROSS JOIN LATERAL (
+               SELECT CASE t.table_name WHEN 'idempotency_record'
+                      THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
+                           'recovery_data, provider_key'
+                      ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
+                      END) AS o (other_columns)
+         WHERE l.is_shown
+    )
+    SELECT format($$
+               SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+                      CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
+                           THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention)) END,
+                      k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point, %s
+                 FROM (%s) AS k (scope, operation, request_key, state, created_at, completed_at, http_status, request,
+                                 response, sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token,
+                                 recovery_data, provider_key)
+                 LEFT JOIN %s.operation_contract AS c ON c.operation = k.operation
+                WHERE %s
+               $$, p.masked_columns, p.records, schema, may_read)
+      FROM part AS p;
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_keys_queries(regnamespace, text, text, text, bool) IS
+    'Internal: queries for the rows of idempotency_keys, one per table, for idempotency_distributed_queries()';
+
+CREATE FUNCTION @extschema@.idempotency_estimate_queries(schema regnamespace) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH measured AS (
+        SELECT records, t.built_in, e.cutoff, e.stored_fate,
+               -- As in the view, a prepared transaction that no purge has seen does not hide a record.
+               format($$COALESCE(NULLIF(%s, 'infinity'), r.%I)$$, e.retained_from, e.time_column) AS retained_from,
+               -- The number of records that one sampled record stands for. 8388608 bytes are 8 MiB.
+               GREATEST(1, s.heap_bytes / 8388608.0) AS weight,
+               -- The late transactions are divided among the tables in proportion to their heaps.
+               s.total_bytes + COALESCE(s.heap_bytes / NULLIF(sum(s.heap_bytes) OVER (), 0) * (
+                   SELECT @extschema@.idempotency_size_on_all_nodes(
+                              '@extschema@.idempotency_late_transaction'::regclass)), 0) AS table_bytes,
+               history.total_bytes AS history_bytes
+          FROM @extschema@.idempotency_record_tables() AS t,
+               to_regclass(format('%s.%I', schema, t.table_name)) AS records,
+               @extschema@.idempotency_table_sizes(
+                   to_regclass(format('%s.idempotency_attempt_history', schema))) AS history,
+               @extschema@.idempotency_shard_expressions(records, NULL::text[]) AS e,
+               @extschema@.idempotency_table_sizes(records) AS s
+    ), expression AS (
+        SELECT m.*, COALESCE(quote_literal(m.built_in), 'r.operation') AS operation,
+               -- NULL unless the record has expired.
+               format('CASE WHEN %s < %s THEN %s END', m.retained_from, m.cutoff, m.stored_fate) AS fate,
+               format($$date_part('epoch', %s - %s)$$, m.cutoff, m.retained_from) AS seconds_overdue,
+               -- Only the proportions of sizes matter. 100 bytes stand for a record without its bodies, and the table
+               -- of a built-in operation has no other operation to share with.
+               CASE WHEN m.built_in IS NULL
+                    THEN '100 + COALESCE(pg_column_size(r.request), 0) + COALESCE(pg_column_size(r.response), 0)'
+                    ELSE '1' END AS size,
+               CASE WHEN m.built_in IS NULL THEN 'r.attempt' ELSE '0' END AS attempts,
+               100 / m.weight AS sampled_percent
+          FROM measured AS m
+    ), sample AS (
+        SELECT x.*, format($$SELECT %s::text, count(*), count(%s),
+                                    max(CASE WHEN %s IS NULL THEN NULL WHEN isfinite(%s) THEN %s ELSE 0 END),
+                                    sum(%s), sum(%s)
+                               FROM %s AS r TABLESAMPLE system (%s) REPEATABLE (1) GROUP BY 1$$,
+                           x.operation, x.fate,
+                           x.fate, x.retained_from, x.seconds_overdue,
+                           x.size, x.attempts,
+                           x.records, x.sampled_percent) AS query
+          FROM expression AS x
+    )
+    SELECT format($$
+               WITH sample (operation, records, expired, overdue, size, attempts) AS MATERIALIZED (%s)
+               SELECT operation, (records * %s)::int8, (expired * %s)::int8,
+                      clock_timestamp() - make_interval(secs => overdue),
+                      (%s::numeric * size / sum(size) OVER ()
+                       + COALESCE(%s::numeric * attempts / NULLIF(sum(attempts) OVER (), 0), 0))::int8
+                 FROM sample
+               $$, s.query, s.weight, s.weight, s.table_bytes, s.history_bytes)
+      FROM sample AS s;
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_estimate_queries(regnamespace) IS
+    'Internal: queries for the rows of idempotency_estimate, one per table, for idempotency_distributed_queries()';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distributed_queries(
+    source text,
+    read_scopes text[],
+    support_scopes text[],
+    operate_scopes text[],
+    shows_accounts bool
+) RETURNS SETOF text
+LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH caller (schema, may_read, may_support, may_operate) AS (
+        -- Each condition has the form k.scope = ANY ('{a,b}'), or is true for all scopes.
+        SELECT e.extnamespace::regnamespace,
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(read_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(support_scopes, '')) || ')', 'true'),
+               COALESCE('k.scope = ANY (' || quote_literal(array_remove(operate_scopes, '')) || ')', 'true')
+          FROM pg_extension AS e WHERE e.extname = 'idempotency'
+    )
+    SELECT @extschema@.idempotency_contracts_query(c.schema)
+      FROM caller AS c WHERE source = 'operation_contract'
+    UNION ALL
+    SELECT @extschema@.idempotency_unfinished_query(c.schema, c.may_read)
+      FROM caller AS c WHERE source = 'idempotency_unfinished_attempt'
+    UNION ALL
+    SELECT @extschema@.idempotency_events_query(c.schema, c.may_operate)
+      FROM caller AS c WHERE source = 'idempotency_attempt_events'
+    UNION ALL
+    SELECT @extschema@.idempotency_keys_queries(c.schema, c.may_read, c.may_support, c.may_operate, shows_accounts)
+      FROM caller AS c WHERE source = 'idempotency_keys'
+    UNION ALL
+    -- The last two sources have no scope column, so only a user who may read all scopes gets their rows.
+    SELECT @extschema@.idempotency_prepared_query(c.schema)
+      FROM caller AS c WHERE source = 'idempotency_prepared_transaction' AND read_scopes IS NULL
+    UNION ALL
+    SELECT @extschema@.idempotency_estimate_queries(c.schema)
+      FROM caller AS c WHERE source = 'idempotency_estimate' AND read_scopes IS NULL;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET quote_all_identifiers = off
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    target text;
+    source text;
+    target_name text;
+    source_name text;
+    columns text;
+    source_query text;
+    definition text;
+BEGIN
+    FOR target, source IN VALUES
+        ('idempotency_keys', 'idempotency_keys'), ('idempotency_estimate', 'idempotency_estimate'),
+        ('idempotency_attempt_events', 'idempotency_attempt_events'),
+        ('idempotency_attention', 'idempotency_unfinished_attempt'),
+        ('idempotency_metrics', 'idempotency_unfinished_attempt'),
+        ('idempotency_recoverable_attempt', 'idempotency_unfinished_attempt'),
+        ('idempotency_attention', 'idempotency_prepared_transaction'),
+        ('idempotency_metrics', 'operation_contract'), ('idempotency_operations', 'operation_contract')
+    LOOP
+        target_name := format('%s.%I', schema, target);
+        source_name := format('%s.%I', schema, source);
+        SELECT string_agg(format('%I %s%s', a.attname, a.atttypid::regtype,
+                                 ' COLLATE ' || NULLIF(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum)
+          INTO columns
+          FROM pg_attribute AS a
+         WHERE a.attrelid = source_name::regclass AND a.attnum > 0 AND NOT a.attisdropped;
+        source_query := format('SELECT * FROM %s.idempotency_read_distributed(%L::text) AS distributed (%s)',
+                               schema, source, columns);
+        IF target = source THEN
+            definition := source_query;
+        ELSE
+            -- The pattern splits the definition into words and runs of spaces. A space in quotes does not end a word,
+            -- because quoted text can contain names that the tables' owner has chosen, and must not be changed.
+            SELECT string_agg(CASE w.word[1] WHEN source_name THEN '(' || source_query || ')' ELSE w.word[1] END,
+                              '' ORDER BY w.n)
+              INTO definition
+              FROM regexp_matches(pg_get_viewdef(target_name::regclass, true),
+                                  $$(?:"[^"]*"|'[^']*'|[^"' ])+| +$$, 'g') WITH ORDINALITY AS w (word, n);
+        END IF;
+        EXECUTE format('CREATE OR REPLACE VIEW %s WITH (security_barrier) AS %s', target_name, definition);
+    END LOOP;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_count_rows(
     records regclass,
     key text,
@@ -669,6 +938,10 @@ END
 $function$;
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
+
+-- On a Citus cluster, replaced views must read the shards as the table owner again.
+SELECT @extschema@.idempotency_distribute_views()
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the
