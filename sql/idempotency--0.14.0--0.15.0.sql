@@ -632,6 +632,17 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_has_access(text, text) IS
     'Returns whether the current user has an access level for a scope, or for all scopes if none is given; reads only';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETURNS int8
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Compact the late transactions on all nodes, because each node records its own.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)', compaction)])
+      FROM format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure) AS compaction;
+    SELECT max(bytes) / current_setting('block_size')::int8
+      FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)'::text) AS bytes;
+END;
+
 CREATE FUNCTION @extschema@.idempotency_contracts_query(schema regnamespace) RETURNS text
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

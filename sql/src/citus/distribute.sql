@@ -1,5 +1,11 @@
 -- Sets up a Citus cluster. The routines are in PL/pgSQL, so that this file installs without Citus.
 
+-- Lists how distribute_idempotency() distributes each table of the extension. Each row of the list below has:
+--
+-- - the table's name;
+-- - its distribution column, or NULL for a reference table, of which every node has a copy;
+-- - the table with which it is colocated, or NULL for none. That table is returned earlier, to be distributed first;
+-- - the names of the functions whose calls Citus can delegate to its shards. All their overloads are returned.
 CREATE FUNCTION @extschema@.idempotency_citus_tables() RETURNS TABLE (
     relation regclass,
     distribution_column text,
@@ -41,6 +47,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_citus_tables() IS
     'Internal: tables to distribute, in order, with the functions that run on their shards; those without a column '
     'become reference tables';
 
+-- Returns one row for each node, with the query's result as text. The coordinator is the node in group 0.
 CREATE FUNCTION @extschema@.idempotency_query_nodes(query text) RETURNS TABLE (node text, is_worker bool, result text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
@@ -64,6 +71,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_query_nodes(text) IS
     'Internal: runs a query of one value on every Citus node, each in a separate transaction; fails if any node fails';
 
+-- Returns the SHA-256 digest of each row's text, for at most max_rows rows, or for all if that is NULL. The SET clauses
+-- make equal rows print the same on every node.
 CREATE FUNCTION @extschema@.idempotency_row_digests(relation regclass, max_rows int4) RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -83,6 +92,10 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_row_digests(regclass, int4) IS
     'Internal: digests of the rows of a table, to compare Citus nodes';
 
+-- Until a table is distributed, each worker has a separate local table, and distribution keeps only the coordinator's
+-- rows. So distribute_idempotency() first asks each worker for the digests of its rows in those tables. A future
+-- reference table may have rows on a worker if the coordinator has the same rows. Any other table must be empty there,
+-- so one digest is enough to reject it.
 CREATE FUNCTION @extschema@.idempotency_check_worker_rows() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -105,17 +118,27 @@ BEGIN ATOMIC
                '@extschema@.idempotency_row_digests(regclass, int4)'::regprocedure::regproc, t.relation,
                CASE WHEN NOT t.is_reference THEN 1 END)) AS n
      WHERE n.is_worker
+       -- The worker has a row that is not among the allowed ones.
        AND NOT n.result::text[] <@
            CASE WHEN t.is_reference THEN @extschema@.idempotency_row_digests(t.relation, NULL::int4) ELSE '{}' END;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_worker_rows() IS
     'Internal: raises an error if distributing the tables would discard rows that a Citus worker stores locally';
 
+-- distribute_idempotency() runs this function on every node, before it distributes the tables. owner is the role that
+-- owns the tables on the coordinator. The function collects these commands, and runs them in order on this node only:
+--
+-- 1. Give the tables to that role.
+-- 2. Let it execute the trigger functions.
+-- 3. Drop the foreign key that Citus cannot enforce.
+-- 4. Attach idempotency_plan_call() to the functions that Citus can delegate, so that it can keep a call on its node.
+-- 5. Give the owner its privileges, and redefine the views for Citus.
 CREATE FUNCTION @extschema@.idempotency_prepare_node(owner regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 SET citus.enable_ddl_propagation = off
 BEGIN ATOMIC
+    -- The objects that belong to the extension.
     WITH member AS (
         SELECT d.classid, d.objid
           FROM pg_extension AS e
@@ -152,6 +175,14 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_prepare_node(regrole) IS
     'Internal: adapts owners, privileges, functions and views on this Citus node; for a superuser';
 
+-- distribute_idempotency() runs this function on the coordinator, after it has prepared the nodes. It can run again, as
+-- after an update of the extension. The steps are:
+--
+-- 1. Make each table a distributed table or a reference table, unless it already is one. In pg_dist_partition, a
+--    distributed table has a partkey, and a reference table has the repmodel 't'.
+-- 2. Create the provider secret's trigger again, so that Citus also creates it on the shards.
+-- 3. Remove the rows that remain in the coordinator's local files. If delegate_calls is true, also tell Citus to run
+--    each function on the node that stores its key.
 CREATE FUNCTION @extschema@.idempotency_distribute_tables(schema regnamespace, delegate_calls bool) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -198,6 +229,15 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_distribute_tables(regnamespace, bool) IS
     'Internal: distributes the tables and functions that idempotency_citus_tables() lists; for a superuser';
 
+-- The workers can lack grants that were made before the tables were distributed, or have others. So at its end,
+-- distribute_idempotency() calls this function on the coordinator. It sends two kinds of change to all nodes, through
+-- idempotency_grant_change and in one transaction:
+--
+-- 1. A revocation of all access, for each role that has a grant on any node. Its access is NULL, so it is sorted first.
+-- 2. Each of the coordinator's grants.
+--
+-- The variable grants is the FROM clause that adds role names to a node's grants. $1 is the query by which each node
+-- lists those names.
 CREATE FUNCTION @extschema@.idempotency_copy_grants(schema regnamespace) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -225,7 +265,16 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_copy_grants(regnamespace) IS
     'Internal: replaces the grants of all Citus workers with those of the coordinator; for the owner of the tables';
 
--- A procedure with a SET clause cannot commit, so each transaction sets the search path.
+-- A superuser calls this procedure on the coordinator: to set up a cluster, after adding a node, and after updating the
+-- extension. It runs four transactions, and can be called again if one of them fails:
+--
+-- 1. Check the caller and the cluster, and that no worker has rows that would be lost.
+-- 2. Prepare every node, and copy the existing reference tables to the nodes that lack them.
+-- 3. Distribute the tables and functions.
+-- 4. As the table owner, copy the coordinator's grants to the workers, and create the provider secret.
+--
+-- In Citus's catalogs, group 0 is the coordinator. A procedure with a SET clause cannot commit, so each transaction
+-- sets the search path.
 CREATE PROCEDURE @extschema@.distribute_idempotency(delegate_calls bool DEFAULT true)
 LANGUAGE plpgsql
 AS $procedure$

@@ -20,6 +20,10 @@ COMMENT ON CONSTRAINT idempotency_grant_change_pkey ON @extschema@.idempotency_g
     'The Citus rebalancer requires a replica identity';
 COMMENT ON INDEX @extschema@.idempotency_grant_change_pkey IS 'Replica identity';
 
+-- Runs on every node for each row that is inserted into idempotency_grant_change. It looks the role up by name, and
+-- stores the grant or revocation on this node. A grant, which has scopes or a scope setting, also needs USAGE on the
+-- schema. DDL propagation is off, because each node runs its own GRANT and REVOKE commands. Returning NULL discards the
+-- row, so the table stays empty.
 CREATE FUNCTION @extschema@.idempotency_apply_grant_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -44,6 +48,7 @@ ALTER TABLE @extschema@.idempotency_grant_change ENABLE ALWAYS TRIGGER idempoten
 COMMENT ON TRIGGER idempotency_grant_change_received ON @extschema@.idempotency_grant_change IS
     'Applies the change to this node';
 
+-- Citus lists the tables that it manages in pg_dist_partition. That catalog does not exist without Citus.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_is_distributed(relation regclass) RETURNS bool
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
@@ -59,6 +64,13 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_is_distributed(regclass) IS
     'Internal: whether Citus stores the rows of a table in shards';
 
+-- grant_idempotency() and revoke_idempotency() call this function first. If it returns false, they store the change on
+-- this server themselves. For a revocation, scopes and scope_setting are NULL. The steps are:
+--
+-- 1. Return false if there is no Citus, DDL propagation is off, or the role has been dropped.
+-- 2. Return false if no table of the extension is distributed yet. Such a table has a partkey, its distribution column.
+-- 3. Raise an error if an active node has no copy of idempotency_grant_change, because it would miss the change.
+-- 4. Insert the change into that table, whose trigger applies it on every node.
 CREATE FUNCTION @extschema@.idempotency_propagate_grant(
     role regrole, access text, scopes text[], scope_setting text
 ) RETURNS bool

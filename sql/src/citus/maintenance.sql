@@ -2,6 +2,8 @@
 -- installs without Citus. Times reach the workers as text, so DateStyle is set. The purge keeps the session's time zone
 -- for users' triggers; the library switches to UTC if the workers could not read that zone's offset.
 
+-- Citus measures a table that it has distributed. For any other table, and without Citus, FOUND stays false, and the
+-- server's own functions measure it.
 CREATE FUNCTION @extschema@.idempotency_table_sizes(records regclass, OUT heap_bytes int8, OUT total_bytes int8)
 RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -35,6 +37,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_size_on_all_nodes(regclass) IS
     'Internal: size of a table that each node has for itself, summed over the nodes that can be reached';
 
+-- query is a format string, which gets the name of the shard or table. For a distributed table, the loop returns one
+-- number per copy of a shard, and raises 58000 (system_error) if a shard cannot be read. For any other table, and
+-- without Citus, FOUND stays false, and the query runs once on the table itself.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_query_shards(records regclass, query text) RETURNS SETOF int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 32
@@ -66,9 +71,18 @@ COMMENT ON FUNCTION @extschema@.idempotency_query_shards(regclass, text) IS
     'Internal: runs a query that returns one number on each shard of a table, or on the table if it has no shards; '
     'the query is a format string for the name';
 
--- A late transaction may have written any record whose stored time lies in its period. This rule survives a rewrite of
--- the table, which changes xmin. IDs also find records that were written with a past time. But the ranges of merged
--- periods cover nearly all IDs, including those of rewrites and imports, and would restart old retentions repeatedly.
+-- A record's retention counts from when it became visible. That is later than its stored time if its transaction
+-- committed late, which idempotency_late_transaction then records. This function returns the latest of:
+--
+-- - the stored time;
+-- - the time at which a matching late transaction became visible, which is infinity for a prepared transaction that no
+--   purge has seen;
+-- - the commit timestamp of writer, the record's xmin, if the server tracks those and is not a standby.
+--
+-- A late transaction matches if the stored time lies in its period, which works even after a rewrite of the table has
+-- changed xmin. It also matches by its ID or range of IDs, which finds records that were written with a past time. The
+-- range of a merged row (ignores_range) is not used: it covers nearly all IDs, including those of rewrites and imports,
+-- and would restart old retentions repeatedly.
 CREATE FUNCTION @extschema@.idempotency_visible_at(writer xid, stored_at timestamptz) RETURNS timestamptz
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -79,6 +93,7 @@ BEGIN ATOMIC
                  FROM (SELECT started_at, seen_at FROM @extschema@.idempotency_late_transaction) AS l
                 WHERE l.started_at IS NOT NULL AND stored_at IS NOT NULL
                   AND tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at) @> tstzrange(stored_at, NULL) LIMIT 1), (
+               -- Otherwise take the latest transaction that matches by its period, its ID or its range of IDs.
                SELECT max(COALESCE(l.seen_at, 'infinity'))
                  FROM (SELECT transaction_id, last_transaction_id, started_at, seen_at, ignores_range
                          FROM @extschema@.idempotency_late_transaction) AS l
@@ -102,8 +117,17 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_visible_since(xid) IS
     'Internal: like idempotency_visible_at() without a stored time, for the statements of earlier versions';
 
--- The retentions are written into the expressions as constants, because Citus allows only immutable functions of
--- columns in UPDATE and DELETE.
+-- Citus allows only immutable functions of columns in UPDATE and DELETE, so a statement on shards cannot look up the
+-- retentions. This function writes them into SQL expressions as constants, for idempotency_purge_shards() and
+-- idempotency_estimate_queries(). It covers the given operations in the table records, or all if operations is NULL.
+--
+-- The first three results are those of idempotency_record_tables(). has_retention says whether any of the operations
+-- has a retention. The others are expressions for a record r:
+--
+-- - cutoff: the record is due if its retention counts from before this time;
+-- - retained_from: the time from which its retention counts, considering a late commit;
+-- - fate: the result of idempotency_fate() for that time;
+-- - stored_fate: the same for the record's stored time. It is cheaper, and immutable.
 CREATE FUNCTION @extschema@.idempotency_shard_expressions(records regclass, operations text[]) RETURNS TABLE (
     built_in text,
     time_column text,
@@ -120,14 +144,19 @@ SET DateStyle = ISO
 SET TimeZone = 'UTC'
 BEGIN ATOMIC
     SELECT t.built_in, t.completed_at, t.mark_gone, e.has_retention,
-           format('CASE WHEN %s = ''gone'' THEN %s ELSE %s END', record_state, e.forgotten, e.expired), retained_from,
+           -- cutoff
+           format('CASE WHEN %s = ''gone'' THEN %s ELSE %s END', record_state, e.forgotten, e.expired),
+           retained_from,
+           -- stored_fate
            format('%s.idempotency_fate(%s, r.%I, %s, %s)',
                   schema, record_state, t.completed_at, e.expired, e.forgotten),
+           -- fate
            format('%s.idempotency_fate(%s, %s, %s, %s)', schema, record_state, retained_from, e.expired, e.forgotten)
       FROM pg_class AS c
       JOIN @extschema@.idempotency_record_tables() AS t ON t.table_name = c.relname
      CROSS JOIN concat(c.relnamespace::regnamespace) AS schema
      CROSS JOIN replace(t.state, '{schema}', schema) AS record_state
+     -- Two arrays with an element per operation: the times before which its records and its tombstones have expired.
      CROSS JOIN LATERAL (
            SELECT count(*) > 0, array_agg(x.expired_before ORDER BY x.n), array_agg(x.forgotten_before ORDER BY x.n),
                   -- An expression for the position of a record's operation in these arrays, which avoids testing each
@@ -138,13 +167,16 @@ BEGIN ATOMIC
                                    replace(t.is_of_operation, 't.operation', quote_literal(t.built_in))) END
              FROM (SELECT x.*, row_number() OVER () AS n
                      FROM @extschema@.idempotency_expiry() AS x
+                    -- A table stores either one built-in operation, or all operations that are not built in.
                     WHERE COALESCE(x.operation = t.built_in,
                                    x.operation <> ALL (SELECT @extschema@.idempotency_built_in_operations()))
                       AND (operations IS NULL OR x.operation = ANY (operations))) AS x
            ) AS a (has_retention, expired, forgotten, position)
+     -- Expressions that pick the two times of r from those arrays.
      CROSS JOIN LATERAL (
            SELECT a.has_retention, format('(%L::timestamptz[])[%s]', a.expired, a.position),
                   format('(%L::timestamptz[])[%s]', a.forgotten, a.position)) AS e (has_retention, expired, forgotten)
+     -- Looking up a late commit is slow, so it is done only for a record that has expired by its stored time.
      CROSS JOIN format('GREATEST(r.%1$I, CASE WHEN r.%1$I < %2$s AND %3$s <> ''gone'' '
                        'THEN %4$s.idempotency_visible_at(r.xmin, r.%1$I) END)',
                        t.completed_at, e.expired, record_state, schema) AS retained_from
@@ -153,21 +185,38 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_shard_expressions(regclass, text[]) IS
     'Internal: SQL expressions that apply the current retentions to a record r; stored_fate ignores late commits';
 
+-- The purge calls this function before a round's first batch in a distributed table. A batch reads the same block
+-- numbers of all shards, so the round has as many blocks as the largest shard.
 CREATE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
     -- Compact the late transactions on all nodes, because each node records its own.
-    SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)',
-               format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure))]);
+    SELECT @extschema@.idempotency_execute(ARRAY[format('SELECT run_command_on_all_nodes(%L)', compaction)])
+      FROM format('SELECT %s', '@extschema@.idempotency_compact_late_transactions()'::regprocedure) AS compaction;
     SELECT max(bytes) / current_setting('block_size')::int8
       FROM @extschema@.idempotency_query_shards(records, 'SELECT pg_catalog.pg_relation_size(%L)'::text) AS bytes;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_begin_shard_round(regclass) IS
     'Internal: begins a round of purging in a distributed table, and returns the number of blocks in its largest shard';
 
--- Citus locks rows only in a statement on a single shard. So candidates are listed without locks, from the same blocks
--- of all shards, and then locked, checked again and purged shard by shard.
+-- The library calls this function for each batch of a purge in a distributed table. It purges up to max_rows records
+-- from start_block to before end_block, in all shards. Citus locks rows only in a statement on a single shard, so
+-- candidates are listed without locks, and then purged shard by shard:
+--
+-- 1. Lock the contracts that have a retention, and get the expressions for their operations (the variable sql).
+-- 2. List the due records, grouped by shard: their ctids (items), and their values of the distribution column (keys),
+--    by which Citus routes the following statements to that shard.
+-- 3. Lock those that are still due and that nobody else has locked. Sort them by their fate: deleted, or gone, which
+--    leaves a tombstone.
+-- 4. In idempotency_record, delete the records that ended with the verdict abandoned and would leave a permanent
+--    tombstone. Then delete the history of all locked records.
+-- 5. Delete the records whose fate is deleted.
+-- 6. Turn the others into tombstones, and store in each the time from which its retention has counted.
+--
+-- unavailable is the number of records that the previous batch listed in these blocks but could not purge. They will be
+-- listed again, so this batch lists that many more. It returns the number for the next batch, or NULL if the blocks are
+-- finished.
 CREATE FUNCTION @extschema@.idempotency_purge_shards(
     records regclass,
     start_block int8,
