@@ -18,8 +18,8 @@ teardown
 {
     DROP VIEW total;
     DROP FUNCTION told;
-    DELETE FROM request_result;
-    DELETE FROM account;
+    -- Above READ COMMITTED, a key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE account, request_result, processed_message;
 }
 
 session sql
@@ -34,6 +34,7 @@ step q_rollback { ROLLBACK; }
 session direct
 setup { SET idempotency.table_access = 'auto'; }
 step d_begin { BEGIN; }
+step d_repeatable_read { BEGIN ISOLATION LEVEL REPEATABLE READ; }
 step d_abandon { SELECT * FROM told($$SELECT state FROM abandon_request('1', 'debit:v1', 'd')$$); }
 step d_soon { SELECT * FROM told($$SELECT state FROM abandon_request('1', 'debit:v1', 'd', '10 s')$$); }
 step d_commit { COMMIT; }
@@ -54,9 +55,11 @@ permutation q_begin q_delete d_soon q_commit total
 permutation q_begin q_delete d_abandon q_rollback total
 permutation q_begin q_move d_abandon q_commit total
 permutation q_begin q_move s_abandon q_commit total
+permutation q_begin q_delete d_repeatable_read d_abandon q_commit d_commit total
 # Neither access path waits for an update of the balance.
 permutation q_begin q_raise d_abandon s_abandon q_commit total
 # If the record comes first, the deletion waits. It fails if the record commits, and succeeds otherwise.
 permutation d_begin d_abandon q_told d_commit total
+permutation d_repeatable_read d_abandon q_told d_commit total
 permutation s_begin s_abandon q_told s_commit total
 permutation d_begin d_abandon q_told d_rollback total

@@ -15,9 +15,8 @@ setup
 teardown
 {
     DROP VIEW total;
-    DELETE FROM request_result;
-    DELETE FROM processed_message;
-    DELETE FROM account;
+    -- Above READ COMMITTED, a key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE account, request_result, processed_message;
 }
 
 session winner

@@ -3,13 +3,15 @@
 # if either consumer uses accept_messages().
 
 setup { SELECT 1; }
-teardown { DELETE FROM accepted_message; }
+# Above READ COMMITTED, a key whose deleted record is still in the index would be inserted with SQL.
+teardown { TRUNCATE accepted_message; }
 
 session winner
 step w_rc { BEGIN; }
 step w_ser { BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step w_call { SELECT accept_message('s', 'm', '1') AS first; }
 step w_batch { SELECT verdict FROM accept_messages('s', ARRAY['m', 'n'], ARRAY['1', '1']::jsonb[]); }
+step w_delete { DELETE FROM accepted_message; }
 step w_commit { COMMIT; }
 step w_rollback { ROLLBACK; }
 
@@ -20,6 +22,7 @@ step l_ser { BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step l_call { SELECT accept_message('s', 'm', '1') AS first; }
 step l_other { SELECT accept_message('s', 'm', '2') AS first; }
 step l_limited { SELECT accept_message('s', 'm', '1', '10 ms') AS first; }
+step l_patient { SELECT accept_message('s', 'm', '1', '1 hour') AS first; }
 step l_batch { SELECT verdict FROM accept_messages('s', ARRAY['l', 'm', 'n'], ARRAY['1', '1', '1']::jsonb[]); }
 step l_batch_other { SELECT verdict FROM accept_messages('s', ARRAY['l', 'm', 'n'], ARRAY['1', '2', '1']::jsonb[]); }
 step l_batch_limited { SELECT verdict FROM accept_messages('s', ARRAY['l', 'm', 'n'], ARRAY['1', '1', '1']::jsonb[], '10 ms'); }
@@ -65,3 +68,10 @@ permutation w_rc w_batch l_rc l_abandon w_rollback l_commit w_batch total
 # The winner commits after the loser's snapshot, but before its call. The loser fails with 40001.
 permutation l_rr l_snapshot w_call l_call l_commit total
 permutation l_rr l_snapshot w_call l_batch l_commit total
+permutation l_ser l_snapshot w_ser w_call w_commit l_call l_commit total
+# A timeout also limits the wait above READ COMMITTED. If the winner rolls back in time, the loser accepts the message.
+permutation w_ser w_call l_ser l_limited(*) l_commit w_commit total
+permutation w_ser w_call l_rr l_patient w_rollback l_commit total
+# The record is deleted after the loser's snapshot, which still sees it. The message is therefore a redelivery.
+permutation w_call l_rr l_snapshot w_delete l_call l_commit total
+permutation w_call l_rr l_snapshot w_delete l_batch l_commit total

@@ -9,6 +9,10 @@ setup
         INSERT INTO payment VALUES ((request ->> 'amount')::int);
         RETURN jsonb_build_object('paid', (SELECT count(*) FROM payment), 'amount', request -> 'amount');
     END $$;
+    CREATE FUNCTION count_payments(jsonb) RETURNS jsonb STABLE RETURN (SELECT to_jsonb(count(*)) FROM payment);
+    CREATE TYPE tally AS ENUM ('payments');
+    CREATE FUNCTION tally_json(tally) RETURNS json STABLE RETURN count_payments(NULL)::json;
+    CREATE CAST (tally AS json) WITH FUNCTION tally_json;
     CREATE FUNCTION told(statement text) RETURNS text LANGUAGE plpgsql AS $$
     DECLARE
         answer record;
@@ -27,9 +31,13 @@ setup
 teardown
 {
     DROP VIEW total;
-    DROP FUNCTION told, pay;
+    DROP CAST (tally AS json);
+    DROP FUNCTION tally_json;
+    DROP TYPE tally;
+    DROP FUNCTION told, pay, count_payments;
     DROP TABLE payment;
-    DELETE FROM idempotency_record;
+    -- Above READ COMMITTED, a key whose deleted record is still in the index would be inserted with SQL.
+    TRUNCATE idempotency_record;
     DELETE FROM operation_contract;
 }
 
@@ -51,6 +59,8 @@ step l_call { SELECT state, replayed, response FROM run_once('s', 'pay:v1', 'k',
 step l_other { SELECT state, replayed, response FROM run_once('s', 'pay:v1', 'k', jsonb_build_object('amount', 2), 'pay(jsonb)'); }
 step l_sql { SELECT state, replayed, response FROM run_sql_once('s', 'pay:v1', 'k', jsonb_build_object('amount', 1), 'SELECT pay($1)'); }
 step l_free { SELECT state, replayed, response FROM run_once('s', 'pay:v1', 'free', jsonb_build_object('amount', 1), 'pay(jsonb)'); }
+step l_count { SELECT response FROM run_once('s', 'count:v1', 'k', '1', 'count_payments(jsonb)'); }
+step l_cast { SELECT response FROM run_sql_once('s', 'cast:v1', 'k', '1', $$SELECT 'payments'::tally$$); }
 step l_commit { COMMIT; }
 
 session oracle
@@ -80,3 +90,6 @@ permutation w_rc w_call l_rc l_other w_commit l_commit total
 permutation w_rc w_call l_rc l_other w_rollback l_commit l_call total
 # A call with another key does not wait.
 permutation w_rc w_call l_free w_commit total
+# A STABLE effect, or a STABLE cast of its result, takes no snapshot of its own. It gets that of a new statement.
+permutation l_rc l_look w_call l_count l_cast l_commit
+permutation l_rr l_look w_call l_count l_cast l_commit

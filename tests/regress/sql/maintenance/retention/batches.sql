@@ -113,6 +113,17 @@ DO $$ BEGIN
     RAISE NOTICE '%, %, %', current_setting('synchronous_commit'), current_setting('transaction_isolation'), pg_current_xact_id_if_assigned() IS NULL;
 END $$;
 RESET default_transaction_isolation;
+-- Whatever the default, the deletions run at READ COMMITTED, where they cause no serialization failure.
+SELECT accept_message('s', 'level');
+UPDATE accepted_message SET accepted_at = now() - interval '100 days';
+SELECT FROM define_operation('accept:v1', retention => '30 days');
+CREATE FUNCTION t.report_level() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN RAISE NOTICE 'deleted at %', current_setting('transaction_isolation'); RETURN NULL; END $$;
+CREATE TRIGGER report_level AFTER DELETE ON accepted_message FOR EACH ROW EXECUTE FUNCTION t.report_level();
+SET default_transaction_isolation = serializable;
+CALL purge_idempotency();
+RESET default_transaction_isolation;
+DROP TRIGGER report_level ON accepted_message;
 SET default_transaction_read_only = on;
 CALL purge_idempotency();
 SELECT purge_idempotency_batch(1);
