@@ -52,34 +52,34 @@ wait
 check 'every concurrent call is counted in its own database' 'executed=2000 replayed=2000 waited=0 in_progress=0' \
     "$(counters debit:v1)"
 
-# On each access path, three calls use a key that an open transaction holds. Two of them fail with 55P03 (in progress).
+# On each access path and above READ COMMITTED, three calls use a key that an open transaction holds. Two of them fail
+# with 55P03 (in progress).
 open_session
 waited=0 in_progress=0
 check_wait_counters() { check_match "$1" " waited=$waited in_progress=$in_progress\$" "$(counters accept:v1)"; }
-for access in auto spi; do
-    accept="SELECT FROM accept_message('s', '$access')"
-    set_access="SET idempotency.table_access = $access"
+for setting in 'idempotency.table_access = '{auto,spi} 'default_transaction_isolation = serializable'; do
+    accept="SELECT FROM accept_message('s', '$setting')"
     in_session "BEGIN; $accept"
 
-    run -c "$set_access" -c "$accept" &
+    run -c "SET $setting" -c "$accept" &
     wait_for 1 run -c "SELECT count(*) FROM pg_locks WHERE locktype = 'transactionid' AND NOT granted"
     waited=$((waited + 1))
-    check_wait_counters "$access: a call is counted while it waits"
+    check_wait_counters "$setting: a call is counted while it waits"
 
-    check "$access: a call that may not wait is rejected" 55P03 \
-        "$(sqlstate_of run -c "$set_access" -c 'SET idempotency.wait_timeout = 0' -c "$accept")"
+    check "$setting: a call that may not wait is rejected" 55P03 \
+        "$(sqlstate_of run -c "SET $setting" -c 'SET idempotency.wait_timeout = 0' -c "$accept")"
     in_progress=$((in_progress + 1))
-    check_wait_counters "$access: a call that may not wait counts only as in progress"
+    check_wait_counters "$setting: a call that may not wait counts only as in progress"
 
-    check "$access: a call that times out is rejected" 55P03 \
-        "$(sqlstate_of run -c "$set_access" -c "SET idempotency.wait_timeout = '1s'" -c "$accept")"
+    check "$setting: a call that times out is rejected" 55P03 \
+        "$(sqlstate_of run -c "SET $setting" -c "SET idempotency.wait_timeout = '1s'" -c "$accept")"
     waited=$((waited + 1)) in_progress=$((in_progress + 1))
-    check_wait_counters "$access: a call that times out counts as waited and in progress"
+    check_wait_counters "$setting: a call that times out counts as waited and in progress"
 
     in_session ROLLBACK
     wait $!
 done
-check 'both rolled-back calls and both waiting calls count as executed' 'executed=4 replayed=0 waited=4 in_progress=4' \
+check 'the rolled-back calls and the waiting calls count as executed' 'executed=6 replayed=0 waited=6 in_progress=6' \
     "$(counters accept:v1)"
 
 # A batch begins with a new ID, so direct access finds the held ID by a conflict instead of a lookup.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Crashes the server under load, by killing first a backend and then the postmaster. After each restart, every record
 # has its effect and response, the balances add up, every response that a client received is still stored, and the
-# indexes match the tables.
+# indexes match the tables. The load runs at each isolation level.
 . tests/harness/scenario.sh
 new_database crash
 run <<'SQL'
@@ -10,7 +10,8 @@ INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 8) AS n;
 CREATE TABLE effect (key text, n bigint GENERATED ALWAYS AS IDENTITY);
 CREATE FUNCTION effect(request jsonb) RETURNS jsonb LANGUAGE sql AS
     'INSERT INTO effect (key) VALUES (request #>> ''{}'') RETURNING to_jsonb(n)';
-CREATE TABLE invoice (account_id bigint REFERENCES account);
+CREATE TABLE applied (message_id text);
+CREATE TABLE invoice (account_id bigint REFERENCES account, level text DEFAULT current_setting('transaction_isolation'));
 SQL
 has_amcheck=$(run -c "SELECT count(*) FROM pg_available_extensions WHERE name = 'amcheck'")
 if [ "$has_amcheck" = 1 ]; then run -c 'CREATE EXTENSION amcheck'; fi
@@ -22,6 +23,7 @@ cat >"$WORK/calls" <<'SQL'
 SELECT debit_once(:account, 'load ' || :n, 3);
 SELECT consume_once('load', md5(:n::text)::uuid, :n % 8 + 1, 2);
 SELECT state FROM run_once('load', 'test:v1', 'k' || :n, to_jsonb('k' || :n::text), 'effect(jsonb)');
+INSERT INTO applied SELECT 'm' || :n WHERE accept_message('load', 'm' || :n);
 BEGIN;
 SELECT debit_once(:account, 'rolled back ' || :n, 3);
 ROLLBACK;
@@ -38,19 +40,23 @@ client_debits() {
         say "SELECT 'client $1 $n', debit_once($((n % 8 + 1)), 'client $1 $n', 1) ->> 'balance';"
     done
 }
-# start_load ROUND: starts pgbench and a client, which both fail at the crash, and waits until both have made calls.
+# start_load ROUND: starts pgbench at each isolation level and a client, which all fail at the crash, and waits until
+# all have made calls. After a serialization failure, pgbench starts its script again.
 start_load() {
-    local invoices
-    invoices=$(count invoice)
-    "$CLIENT_BIN/pgbench" -n -c 6 -j 2 -T 3600 -f "$WORK/calls" >"$WORK/pgbench.log" 2>&1 || true &
+    local level
+    run -c 'DELETE FROM invoice'
+    for level in 'read committed' 'repeatable read' serializable; do
+        PGOPTIONS="-c default_transaction_isolation=${level/ /\\ }" \
+            "$CLIENT_BIN/pgbench" -n -c 2 -T 3600 -f "$WORK/calls" >"$WORK/$level.log" 2>&1 || true &
+    done
     client_debits "$1" | sql -v ON_ERROR_STOP=0 >>"$WORK/received" 2>"$WORK/client.log" || true &
     # Matches several keys, because SERVER_RACE can fail any one debit.
     wait_for yes succeeds grep "^client $1 15[1-9]|" "$WORK/received"
-    wait_for t run -c "SELECT count(*) > $invoices FROM invoice"
+    wait_for 3 run -c 'SELECT count(DISTINCT level) FROM invoice'
 }
 count() { run -c "SELECT count(*) FROM $1"; }
 check_recovery() { # SITUATION
-    local tables="'{account,request_result,processed_message,idempotency_record}'::regclass[]"
+    local tables="'{account,request_result,processed_message,accepted_message,idempotency_record}'::regclass[]"
     wait
     wait_for 1 run -c 'SELECT 1'
     check "$1: the load has no errors other than the crash and PostgreSQL's multixact error" '' \
@@ -62,6 +68,8 @@ check_recovery() { # SITUATION
         OR 1 <> (SELECT count(*) FROM effect AS e WHERE e.key = r.request_key AND to_jsonb(e.n) = r.response)")"
     check "$1: no effect lacks its record" 0 "$(count 'effect WHERE key NOT IN (SELECT request_key FROM idempotency_record)')"
     check "$1: no effect ran twice" 0 "$(run -c 'SELECT count(*) - count(DISTINCT key) FROM effect')"
+    check "$1: each accepted message was applied once, and no other" t \
+        "$(run -c 'SELECT ARRAY(SELECT message_id FROM accepted_message ORDER BY 1) = ARRAY(TABLE applied ORDER BY 1)')"
     check "$1: no debit lacks its response" 0 "$(count "request_result WHERE response ->> 'balance' IS NULL")"
     check "$1: no rolled-back debit is stored" 0 "$(count "request_result WHERE request_key LIKE 'rolled back %'")"
     sql -c "SELECT request_key, response ->> 'balance' FROM request_result" | sort >"$WORK/stored"

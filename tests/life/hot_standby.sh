@@ -11,6 +11,7 @@ CREATE EXTENSION idempotency;
 INSERT INTO account VALUES (1, 1000);
 SELECT debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5);
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7');
+SELECT accept_message('s', 'k');
 SQL
 
 # The standby starts from a base backup. 'run' still connects to the primary.
@@ -38,11 +39,18 @@ check 'find_request finds no unused key' 0 "$(on_standby -c "SELECT count(*) FRO
 check_match 'a retry with another amount is rejected' 'ERROR:  22023: idempotency key reused with different request' \
     "$(fails on_standby -v VERBOSITY=verbose -c "SELECT debit_once(1, 'k', 101)")"
 
-for access in auto spi; do
-    for call in "debit_once(1, 'new', 100)" "consume_once('s', md5('new')::uuid, 1, 5)" \
+# REPEATABLE READ is the highest isolation level that a standby allows.
+repeatable_read="default_transaction_isolation = 'repeatable read'"
+check 'each kind of retry is replayed at REPEATABLE READ' "$response"$'\nt\n7\nf\ndirect' \
+    "$(on_standby -c "SET $repeatable_read" -c "$retry" -c "SELECT consume_once('s', md5('k')::uuid, 1, 5) IS NULL" \
+        -c "SELECT response FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7')" \
+        -c "SELECT accept_message('s', 'k')" -c "$access_path")"
+
+for setting in 'idempotency.table_access = '{auto,spi} "$repeatable_read"; do
+    for call in "debit_once(1, 'new', 100)" "consume_once('s', md5('new')::uuid, 1, 5)" "accept_message('s', 'new')" \
         "run_sql_once('s', 'test:v1', 'new', '1', 'SELECT 7')" "reserve_request('s', 'test:v1', 'new', '1')"; do
-        check "$access: the standby rejects the first call $call" $READ_ONLY_TRANSACTION \
-            "$(sqlstate_of on_standby -c "SET idempotency.table_access = $access" -c "SELECT $call")"
+        check "$setting: the standby rejects the first call $call" $READ_ONLY_TRANSACTION \
+            "$(sqlstate_of on_standby -c "SET $setting" -c "SELECT $call")"
     done
 done
 

@@ -21,9 +21,9 @@ SQL
 setup_lines=$(wc -l <"$CLUSTER/server.log")
 
 # Every SELECT must fail: first for a different request or token, and then, as 'app', for a lack of privileges.
-for access in auto spi; do
+for setting in 'idempotency.table_access = '{auto,spi} 'default_transaction_isolation = serializable'; do
     run -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate >"$WORK/errors" <<SQL
-SET idempotency.table_access = $access;
+SET $setting;
 SELECT state FROM run_once('mine', 'test:v1', 'k', '{}', 'effect(jsonb)');
 SELECT accept_message('mine', 'm', '{}');
 SELECT state FROM begin_attempt('mine', 'test:v1', 'attempt', '{}');
@@ -35,14 +35,14 @@ SELECT state FROM run_once('theirs', 'test:v1', md5('key'), '{}', 'effect(jsonb)
 SELECT state FROM find_request('theirs', 'test:v1', md5('key'));
 SELECT * FROM idempotency_record;
 SQL
-    check "$access: five calls with a different request or token are rejected with 22023" 5 "$(matching -c 22023 "$WORK/errors")"
-    check "$access: four statements without privileges are rejected with 42501" 4 "$(matching -c 42501 "$WORK/errors")"
+    check "$setting: five calls with a different request or token are rejected with 22023" 5 "$(matching -c 22023 "$WORK/errors")"
+    check "$setting: four statements without privileges are rejected with 42501" 4 "$(matching -c 42501 "$WORK/errors")"
 done
 
 # Takes the log of those statements, without the caller's own key at the end of each CONTEXT line.
 context='CONTEXT:  idempotency scope "[^"]*", operation "[^"]*", key '
 tail -n +$((setup_lines + 1)) "$CLUSTER/server.log" | sed -E "s/($context)\"[^\"]*\"\$/\1/" >"$WORK/log"
-check 'the log has nine errors for each access path' 18 "$(matching -c ' ERROR:  ' "$WORK/log")"
+check 'the log has nine errors for each setting' 27 "$(matching -c ' ERROR:  ' "$WORK/log")"
 for name in key request response token; do
     secret=$(printf %s $name | md5sum | cut -c 1-32)
     uuid_prefix=${secret:0:8}-${secret:8:4}

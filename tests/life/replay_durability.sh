@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A call that reports a finished request waits until its record is flushed and replicated, on both access paths.
+# A call that reports a finished request waits until its record is flushed and replicated, on both access paths and
+# at each isolation level.
 . tests/harness/scenario.sh
 . tests/harness/session.sh
 . tests/harness/standby.sh
@@ -18,6 +19,14 @@ SQL
 
 # accept MESSAGE_ID: prints a statement that accepts the message, and returns 'first' or 'replay'.
 accept() { echo "SELECT CASE accept_message('s', '$1') WHEN true THEN 'first' WHEN false THEN 'replay' END"; }
+
+# Direct access has separate code above READ COMMITTED.
+SETTINGS=(
+    'idempotency.table_access = auto'
+    'idempotency.table_access = spi'
+    "default_transaction_isolation = 'repeatable read'"
+    'default_transaction_isolation = serializable'
+)
 
 # To show that a call would wait for the standby, most checks forbid waiting and expect a timeout.
 NO_WAIT='SET idempotency.wait_timeout = 0'
@@ -44,13 +53,12 @@ resume_wal_writer() {
     wal_writer=
 }
 on_exit resume_wal_writer
-for access in auto spi; do
-    call=$(accept "asynchronous $access")
+for setting in "${SETTINGS[@]}"; do
+    call=$(accept "asynchronous ${setting//\'/}")
     lsn=$(sql -c 'SET synchronous_commit = off' -c 'BEGIN; SAVEPOINT s' -c "$call" \
         -c 'SELECT pg_current_wal_insert_lsn()' -c COMMIT | tail -n 1)
-    check "$access: a replay flushes an asynchronous commit" $'replay\nflushed' \
-        "$(run -c "SET idempotency.table_access = $access" -c "$call" \
-            -c "SELECT 'flushed' WHERE pg_current_wal_flush_lsn() > '$lsn'")"
+    check "$setting: a replay flushes an asynchronous commit" $'replay\nflushed' \
+        "$(run -c "SET $setting" -c "$call" -c "SELECT 'flushed' WHERE pg_current_wal_flush_lsn() > '$lsn'")"
 done
 resume_wal_writer
 
@@ -130,14 +138,13 @@ wait
 check_match 'the first calls commit locally' 'has already committed locally' "$(cat "$WORK/waiter")"
 
 # The retries run in parallel, to save time.
-for access in auto spi; do
+for setting in "${SETTINGS[@]}"; do
     for call in "${CALLS[@]}"; do
-        check_match "$access: a retry waits: $call" "$TIMED_OUT" \
-            "$(fails run_no_wait -c "SET idempotency.table_access = $access" -c "$call")" &
+        check_match "$setting: a retry waits: $call" "$TIMED_OUT" "$(fails run_no_wait -c "SET $setting" -c "$call")" &
     done
     for call in "${ALWAYS_SYNCHRONOUS[@]}"; do
-        check_match "$access: an asynchronous retry waits: $call" "$TIMED_OUT" \
-            "$(fails run_no_wait -c "SET idempotency.table_access = $access" -c 'SET synchronous_commit = off' -c "$call")" &
+        check_match "$setting: an asynchronous retry waits: $call" "$TIMED_OUT" \
+            "$(fails run_no_wait -c "SET $setting" -c 'SET synchronous_commit = off' -c "$call")" &
     done
     wait
 done

@@ -4,6 +4,7 @@
 INSERT INTO account VALUES (1, 1000);
 SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)) FROM generate_series(1, 200) AS n;
 SELECT count(*) FROM generate_series(1, 200) AS n, run_sql_once('s', 'test:v1', 'k' || n, '{}', 'SELECT 7');
+SELECT count(accept_message('s', 'k' || n)) FROM generate_series(1, 200) AS n;
 CREATE PROCEDURE t.replays() LANGUAGE plpgsql AS $$
 DECLARE
     before pg_lsn;
@@ -15,6 +16,7 @@ BEGIN
             ASSERT (SELECT replayed FROM debit_request(1, 'k' || n, 1)), 'debit';
             ASSERT consume_once('s', md5(n::text)::uuid, 1, 1) IS NULL, 'consume';
             ASSERT (SELECT replayed FROM run_sql_once('s', 'test:v1', 'k' || n, '{}', 'SELECT 7')), 'run';
+            ASSERT NOT accept_message('s', 'k' || n), 'accept';
             ASSERT (SELECT state = 'completed' FROM find_request('1', 'debit:v1', 'k' || n)), 'find';
         END LOOP;
         ASSERT pg_current_xact_id_if_assigned() IS NULL, 'a transaction id';

@@ -143,7 +143,9 @@ SELECT format(line, n)
                     'PREPARE TRANSACTION ''idempotency %1$s''', 'COMMIT PREPARED ''idempotency %1$s''']) WITH ORDINALITY AS l (line, place)
  ORDER BY n, place \gexec
 SELECT purge_idempotency_batch(1000);
+BEGIN ISOLATION LEVEL READ COMMITTED;
 SELECT rename_subscriber('old name', 'new name');
+COMMIT;
 SELECT message_id, accepted_at > now() - interval '1 day' AS is_from_the_commit FROM accepted_message WHERE subscriber = 'new name' ORDER BY 1;
 
 -- Every call that finishes a record notes its transaction, on both access paths. Each call is the only one in a prepared
