@@ -24,7 +24,9 @@ RETURNS SETOF record
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
     SELECT o, format('%s %s', replace(n.kind, 'VIEW', 'TABLE'), q.qualified_name),
            COALESCE(p.proowner, c.relowner),
-           -- A routine without a list has the default privileges. The slice decompresses the list; see access.sql.
+           -- A routine without a list has the default privileges. For a relation, acldefault() is NULL too.
+           -- aclexplode() would decompress a long list for each entry, so the slice [:] does that once. It rejects an
+           -- empty slice, which therefore becomes NULL.
            NULLIF((COALESCE(p.proacl, acldefault('f', p.proowner), c.relacl))[:], '{}')
       FROM unnest(idempotency_sql_objects()) AS o
      CROSS JOIN LATERAL (SELECT split_part(o, ' ', 1), substr(o, strpos(o, ' ') + 1)) AS n (kind, name)

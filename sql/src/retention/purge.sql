@@ -169,10 +169,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text)
 -- each range of 128 blocks that the purge has now completed, it stores a summary: the time until which no record in the
 -- range can be due. Later rounds skip the range until then.
 --
--- 1. source builds the select list that reads a record's operation, state and completion time from this table.
+-- 1. source builds the select list that reads a record's operation, state and completion time from this table, as r.
+--    t.state is an SQL expression, in which {schema} stands for the extension's schema, and t.completed_at is a name.
 -- 2. contract has the retentions of the operations that the table can hold.
--- 3. summary reads each range, and computes the earliest time at which one of its records is due.
+-- 3. summary reads each range, and computes the earliest time at which one of its records is due. Pending and
+--    unknown records do not count, because the scan of blocks never purges them.
 --
+-- A summary's fingerprint lets a later round discard it if a retention has changed or the table was rewritten.
 -- Times are seconds since the epoch, because a retention may exceed the range of timestamptz.
 CREATE FUNCTION @extschema@.idempotency_summarize_blocks(
     records regclass,
