@@ -50,6 +50,12 @@ const APPLICATIONS = {
   hono: (options, before, handle) => withHono(options, [onHono(before)], handle),
   'hono with bodyLimit': (options, before, handle) =>
     withHono(options, [onHono(before), bodyLimit({ maxSize: 100 })], handle),
+  'hono under another path'(options, before, handle) {
+    const app = new Hono().use(hono.captureResponse);
+    app.post('/inner', hono.idempotency(options)(), async (c) => c.text(await handle(c.req.text())));
+    app.post('/', onHono(before), (c) => app.fetch(new Request(`${c.req.url}inner`, c.req.raw), c.env));
+    return getRequestListener(app.fetch);
+  },
   fetch(options, before, handle) {
     const route = web.idempotency(options)(async (request) => new Response(await handle(request.text())));
     return getRequestListener((request, { incoming }) => before(incoming).then(() => route(request)));
@@ -133,7 +139,7 @@ for (const mode of ['transaction', 'attempt']) {
         assert.deepEqual([await post(FIVE, all), bodies], [FIVE, [FIVE]]);
       });
 
-      for (const name of ['hono', 'fetch']) {
+      for (const name of ['hono', 'hono under another path', 'fetch']) {
         test(`${name}: a body ${kind} that middleware has read from Node's request is rejected`, async () => {
           const { post, bodies, logged } = await deploy(mode, APPLICATIONS[name], text);
           assert.deepEqual([await post(FIVE, headers), await post(NINE, headers), bodies], [500, 500, []]);

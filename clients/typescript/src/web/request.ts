@@ -56,7 +56,7 @@ function requireWholeBody(request: Request, size: number, declared: number, inco
   const source = sourceOf(request);
   // An application can dispatch its own request with the same environment, as Hono's methodOverride does. Unless that
   // request lacks declared bytes, the state of Node's request says nothing about its body.
-  if (incoming && !(size < declared) && !hasSameTarget(request, incoming)) incoming = undefined;
+  if (incoming && !(size < declared) && !mayStandFor(request, incoming)) incoming = undefined;
   incoming ??= source;
   const isShort = size < declared || (!size && request.headers.has('transfer-encoding'));
   if (incoming ? isCut(incoming) : isShort && request.signal.aborted) throw incompleteError();
@@ -70,9 +70,15 @@ function requireWholeBody(request: Request, size: number, declared: number, inco
   }
 }
 
-/** Whether both have the same method and path. An application that is mounted under a prefix sees the path's end. */
-const hasSameTarget = ({ method, url }: Request, incoming: IncomingMessage): boolean =>
-  method === incoming.method && (incoming.url ?? '').split('?')[0].endsWith(new URL(url).pathname);
+/**
+ * Whether the request can have the body of Node's request. One that is forwarded to another route keeps the headers of
+ * the body, and one whose headers middleware has changed keeps its method and the end of its path.
+ */
+function mayStandFor({ method, url, headers }: Request, incoming: IncomingMessage): boolean {
+  const isKept = (name: string) => (headers.get(name) ?? undefined) === incoming.headers[name];
+  if (isKept('content-type') && isKept('content-length')) return true;
+  return method === incoming.method && (incoming.url ?? '').split('?')[0].endsWith(new URL(url).pathname);
+}
 
 /** Returns the Node request from which an unmodified request of Hono's server reads. It is kept under a symbol. */
 function sourceOf(request: Request): (IncomingMessage & { rawBody?: unknown }) | undefined {
