@@ -272,7 +272,8 @@ def check(database, monkeypatch, create, mode, ending):
         # way. The manual lists this limit. The rows must be those of the route's own response.
         own_rows = check(database, monkeypatch, create, mode, ending._replace(middleware="none"))
         assert (response, written) == (expected, own_rows), ending
-        return written
+        if not own_rows:
+            return written
     # These errors reach a handler for all exceptions only after the request has rolled back or become unknown.
     is_unexpected = ending.action.startswith("returns ") or (create is fastapi_app and ending.action == "raises")
     if create is django_app and ending.action == "returns a wrong type":  # Without the adapter, the server fails.
