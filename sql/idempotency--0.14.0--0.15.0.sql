@@ -303,8 +303,7 @@ DECLARE
     is_taken pg_catalog.bool;
     relation pg_catalog.regclass;
     is_distributed pg_catalog.bool;
-    -- It is compared with attname, so it must not take the arguments' collation.
-    time_column pg_catalog.text COLLATE "C";
+    time_column pg_catalog.text;
     new_time pg_catalog.text;
     all_columns pg_catalog.text;
     all_values pg_catalog.text;
@@ -352,7 +351,8 @@ BEGIN
           FROM pg_attribute AS a, LATERAL (SELECT quote_ident(a.attname), CASE
                    WHEN a.attname = 'subscriber' THEN '$2'
                    WHEN a.attname = 'comparison' AND table_name = 'accepted_message' THEN new_comparison
-                   WHEN a.attname = time_column THEN new_time
+                   -- A variable has the arguments' collation, which could conflict with that of attname.
+                   WHEN a.attname = time_column COLLATE "C" THEN new_time
                END) AS c (name, new_value)
          WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
         IF is_distributed THEN
