@@ -6,26 +6,9 @@ pytestmark = [pytest.mark.hosted, pytest.mark.quick]
 
 SET_UP = """sql -c 'CREATE SCHEMA idempotency' -c 'CREATE TABLE public.orders (item text)' \
                 -c 'SET search_path = idempotency' -f sql/hosted/idempotency.sql"""
-CRASH_DURING_CALL = """
-    {   echo "BEGIN; $1; CHECKPOINT;"
-        echo "\\\\! touch '$OUT/open'"
-        for _ in $(seq 2400); do [ -e "$OUT/open" ] || sleep 0.05; done
-        cluster_ctl stop -m immediate -w
-    } | sql
-    cluster_ctl start -w -t 120 --log "$CLUSTER/server.log" """
-RESTART_AS_STANDBY = """cluster_ctl stop -w -t 120; as_server_user touch "$CLUSTER/data/standby.signal"
-                        cluster_ctl start -w -t 120 --log "$CLUSTER/server.log" """
-
-
-# The WAL writer is suspended while idle, so an asynchronous commit stays unflushed, and the crash loses it.
-CRASH_AFTER_CALL = """
-    . tests/harness/assertions.sh
-    . tests/harness/wal_writer.sh
-    writer=$(suspend_wal_writer sql)
-    sql -c 'SET synchronous_commit = off' -c "$1" -c "INSERT INTO public.orders VALUES ('lost')" || true
-    kill -KILL "$writer"
-    cluster_ctl stop -m immediate -w
-    cluster_ctl start -w -t 120 --log "$CLUSTER/server.log" """
+RESTART = '. tests/hosted/lib/restarts.sh "$@"'
+# The SQL edition compresses a body of this size.
+LARGE_RESPONSE_BYTES = 4000
 
 
 def order(key):
@@ -33,25 +16,31 @@ def order(key):
                $$INSERT INTO public.orders VALUES ('{key}') RETURNING item$$)"""
 
 
-def test_crash_and_standby(sh, start_server):
-    def query(statement):
-        return sh.run('sql -v VERBOSITY=sqlstate -c "$1" 2>&1 || true', statement).strip()
+def query(sh, statement):
+    return sh.run('sql -v VERBOSITY=sqlstate -c "$1" 2>&1 || true', statement).strip()
 
+
+def check_crash_keeps_only_the_committed_call(sh):
+    assert 'f|"interrupted"' in sh.run(RESTART, "crash_during_call", order("interrupted"))
+    assert query(sh, "TABLE orders") == "committed"
+    assert query(sh, order("committed")) == 't|"committed"'
+    assert query(sh, order("interrupted")) == 'f|"interrupted"'
+    assert query(sh, "SELECT count(*) FROM orders") == "2"
+
+
+def check_standby_only_replays(sh):
+    sh.run(RESTART, "restart_as_standby")
+    assert query(sh, "SELECT pg_is_in_recovery()") == "t"
+    assert query(sh, order("committed")) == 't|"committed"'
+    assert query(sh, order("new")) == "ERROR:  25006"
+
+
+def test_crash_and_standby(sh, start_server):
     start_server()
     sh.run(SET_UP)
-    assert query(order("committed")) == 'f|"committed"'
-
-    # The checkpoint writes the open transaction's rows to disk.
-    assert 'f|"interrupted"' in sh.run(CRASH_DURING_CALL, order("interrupted"))
-    assert query("TABLE orders") == "committed"
-    assert query(order("committed")) == 't|"committed"'
-    assert query(order("interrupted")) == 'f|"interrupted"'
-    assert query("SELECT count(*) FROM orders") == "2"
-
-    sh.run(RESTART_AS_STANDBY)
-    assert query("SELECT pg_is_in_recovery()") == "t"
-    assert query(order("committed")) == 't|"committed"'
-    assert query(order("new")) == "ERROR:  25006"
+    assert query(sh, order("committed")) == 'f|"committed"'
+    check_crash_keeps_only_the_committed_call(sh)
+    check_standby_only_replays(sh)
 
 
 def test_attempt_without_history_survives_a_crash(sh, start_server):
@@ -63,11 +52,12 @@ def test_attempt_without_history_survives_a_crash(sh, start_server):
                        (SELECT count(*) FROM idempotency.idempotency_attempt_history)
                   FROM idempotency.idempotency_record"""
     token, keys = "md5('t')::uuid", "unnest('{a,b}'::text[])"
+    large_response = f"to_jsonb(repeat('x', {LARGE_RESPONSE_BYTES}))"
     for call, states in [
         (f"begin_attempt('s', 'mail:v1', k, '1', token => {token}) FROM {keys} AS k", "pending pending"),
         (f"complete_attempt('s', 'mail:v1', 'a', {token}, '2')", "completed pending"),
-        # A large response takes the general path.
-        (f"refuse_attempt('s', 'mail:v1', 'b', {token}, to_jsonb(repeat('x', 4000)))", "completed refused"),
+        # A refusal takes the general path.
+        (f"refuse_attempt('s', 'mail:v1', 'b', {token}, {large_response})", "completed refused"),
     ]:
-        assert "ERROR" not in sh.run(CRASH_AFTER_CALL, f"SELECT idempotency.{call}")
+        assert "ERROR" not in sh.run(RESTART, "crash_after_call", f"SELECT idempotency.{call}")
         assert sh.run('sql -c "$1"', stored).strip() == f"{states}|0|0"
