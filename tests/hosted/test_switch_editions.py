@@ -43,7 +43,9 @@ INTERFACE = """
      WHERE pronamespace = 'idempotency'::regnamespace AND proname !~ '^idempotency_'"""
 HAS_EXTENSION = "SELECT count(*) = 1 FROM pg_extension WHERE extname = 'idempotency'"
 GRANT = "SELECT grant_idempotency('app', 'use', '{*}')"
-AWAIT_LOCK = "wait_for t sql -c 'SELECT count(*) > 0 FROM pg_locks WHERE NOT granted'"
+LAST_STEP = "tg_tag = 'GRANT' AND to_regnamespace('idempotency_switch') IS NULL"
+# The first version whose pg_dump has --exclude-extension, and whose server has transaction_timeout.
+DUMP_VERSION = 17
 
 
 @pytest.fixture
@@ -89,6 +91,15 @@ def rejection(sh, command=SWITCH, **env):
     return output
 
 
+def intervene_while_switch_waits(sh, action):
+    follow(sh, f". tests/hosted/lib/waiting_switch.sh {action}", SWITCH=SWITCH)
+
+
+def check_new_call_uses_direct_access(sh):
+    new_call = "SELECT FROM debit_once(1, 'new', 1); SELECT idempotency_last_table_access()"
+    assert query(sh, new_call, PGUSER="app") == "direct"
+
+
 @pytest.mark.oldest_version
 def test_switch_keeps_the_data(sh, shop):
     before, interface = state(sh), query(sh, INTERFACE)
@@ -96,8 +107,7 @@ def test_switch_keeps_the_data(sh, shop):
     assert state(sh) == before
     assert set(interface.splitlines()) <= set(query(sh, INTERFACE).splitlines())
     assert query(sh, "TABLE idempotency_purge_state; SELECT verify_idempotency()") == ""
-    new_call = "SELECT FROM debit_once(1, 'new', 1); SELECT idempotency_last_table_access()"
-    assert query(sh, new_call, PGUSER="app") == "direct"
+    check_new_call_uses_direct_access(sh)
     assert "nothing to switch" in rejection(sh)
 
 
@@ -122,35 +132,8 @@ def test_switch_from_an_earlier_release(sh, owner, release):
 def test_switch_keeps_privileges_and_storage(sh, shop):
     administer(sh, """CREATE ROLE "o'; x"; CREATE ROLE backup LOGIN; CREATE ROLE blanket; CREATE ROLE suspended;
                       CREATE TABLESPACE "fast disk" OWNER tenant LOCATION ''""")
-    query(sh, """
-        SELECT grant_idempotency('"o''; x"', level, '{*}') FROM unnest('{read, support, operate}'::text[]) AS level;
-        SELECT grant_idempotency('suspended', 'use', '{*}');
-        REVOKE USAGE ON SCHEMA idempotency FROM suspended;
-        GRANT USAGE ON SCHEMA idempotency TO backup, blanket;
-        GRANT SELECT ON ALL TABLES IN SCHEMA idempotency, public TO backup;
-        GRANT SELECT (account_id) ON account TO PUBLIC;
-        GRANT INSERT, UPDATE (balance) ON account TO "o'; x" WITH GRANT OPTION;
-        GRANT ALL ON ALL FUNCTIONS IN SCHEMA idempotency TO blanket;
-        GRANT ALL ON idempotency_grant TO blanket;
-        ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO blanket;
-        ALTER TABLE account CLUSTER ON account_pkey, REPLICA IDENTITY USING INDEX account_pkey;
-        ALTER TABLE request_result REPLICA IDENTITY NOTHING;
-        ALTER INDEX idempotency_record_pkey SET (fillfactor = 70), SET TABLESPACE "fast disk";
-        ALTER TABLE idempotency_record SET TABLESPACE "fast disk", REPLICA IDENTITY FULL,
-            SET (autovacuum_vacuum_scale_factor = 0.1, toast.autovacuum_enabled = off),
-            ALTER response SET COMPRESSION pglz, ALTER response SET STORAGE MAIN,
-            ALTER scope SET STATISTICS 500, ALTER scope SET (n_distinct = -0.5)""")
-    settings = """
-        TABLE idempotency_grant ORDER BY 1, 2;
-        SELECT oid, nspacl FROM pg_namespace WHERE nspname ~ '^idempotency';
-        SELECT c.relname, c.relacl, c.reloptions, c.reltablespace, c.relreplident, t.reloptions
-          FROM pg_class AS c LEFT JOIN pg_class AS t ON t.oid = c.reltoastrelid
-         WHERE c.relname IN ('account', 'request_result', 'idempotency_record', 'idempotency_record_pkey') ORDER BY 1;
-        SELECT indexrelid::regclass, indisclustered, indisreplident FROM pg_index WHERE indisclustered;
-        SELECT attname, attacl, attoptions @> '{n_distinct=-0.5}', attstattarget, attcompression, attstorage
-          FROM pg_attribute
-         WHERE attrelid = 'account'::regclass
-            OR attrelid = 'idempotency_record'::regclass AND attname IN ('scope', 'response') ORDER BY 1"""
+    query(sh, r"\i tests/hosted/lib/custom_settings.sql")
+    settings = r"\i tests/hosted/lib/show_settings.sql"
     before = query(sh, settings)
     switch(sh)
     assert query(sh, settings) == before
@@ -237,12 +220,20 @@ def test_switch_rejects_new_row_security(sh, shop):
     assert query(sh, "SELECT debit_once(1, 'new', 1) IS NOT NULL", PGUSER="app") == "t"
 
 
-def test_switch_rejects_other_roles(sh, shop):
+def check_only_the_installing_role_may_switch(sh):
     for role in "postgres", "app":
         assert "Connect as tenant." in rejection(sh, PGUSER=role)
+
+
+def check_switch_needs_create_on_the_database(sh):
     administer(sh, "ALTER DATABASE shop OWNER TO postgres")
     administer(sh, re.search(r"GRANT CREATE[^.]*", rejection(sh))[0])
     switch(sh)
+
+
+def test_switch_rejects_other_roles(sh, shop):
+    check_only_the_installing_role_may_switch(sh)
+    check_switch_needs_create_on_the_database(sh)
 
 
 def test_switch_rejects_an_untrusted_schema(sh, owner):
@@ -272,9 +263,8 @@ def test_switch_rejects_replicated_tables(sh, shop):
 def test_switch_copies_a_key_that_commits_while_it_waits(sh, shop):
     query(sh, "BEGIN; SELECT accept_message('mailer', 'late'); PREPARE TRANSACTION 'late'")
     query(sh, "ALTER ROLE tenant SET default_transaction_isolation = 'repeatable read'")
-    switch(sh, f""". "$ROOT/tests/harness/assertions.sh"
-                   {SWITCH} &
-                   {AWAIT_LOCK}; sql -c "COMMIT PREPARED 'late'"; wait $!""")
+    intervene_while_switch_waits(sh, "commit_transaction late")
+    assert query(sh, HAS_EXTENSION) == "t"
     assert query(sh, "SELECT accept_message('mailer', 'late')") == "f"
 
 
@@ -284,31 +274,35 @@ def test_switch_gives_up_on_a_busy_table(sh, shop):
     assert "finish any prepared transactions" in rejection(sh)
 
 
-def test_switch_is_interrupted(sh, shop):
-    """An event trigger interrupts the switch while the edition is partly dropped, gone, and already replaced."""
+def interrupt(sh, condition, action):
+    administer(sh, f"""
+        CREATE OR REPLACE FUNCTION public.interrupt() RETURNS event_trigger LANGUAGE plpgsql
+            AS $$ BEGIN IF {condition} THEN PERFORM {action}; END IF; END $$;
+        DROP EVENT TRIGGER IF EXISTS interrupt;
+        CREATE EVENT TRIGGER interrupt ON ddl_command_start EXECUTE FUNCTION public.interrupt()""")
 
-    def interrupt(condition, action):
-        administer(sh, f"""
-            CREATE OR REPLACE FUNCTION public.interrupt() RETURNS event_trigger LANGUAGE plpgsql
-                AS $$ BEGIN IF {condition} THEN PERFORM {action}; END IF; END $$;
-            DROP EVENT TRIGGER IF EXISTS interrupt;
-            CREATE EVENT TRIGGER interrupt ON ddl_command_start EXECUTE FUNCTION public.interrupt()""")
 
-    before = state(sh)
-    last_step = "tg_tag = 'GRANT' AND to_regnamespace('idempotency_switch') IS NULL"
-    for condition in "tg_tag = 'DROP VIEW'", "tg_tag = 'CREATE EXTENSION'", last_step:
-        interrupt(condition, "1 / 0")
+def check_errors_change_nothing(sh):
+    """The switch fails while the edition is partly dropped, gone, and already replaced."""
+    for condition in "tg_tag = 'DROP VIEW'", "tg_tag = 'CREATE EXTENSION'", LAST_STEP:
+        interrupt(sh, condition, "1 / 0")
         assert "division by zero" in rejection(sh)
-    interrupt(last_step, "pg_terminate_backend(pg_backend_pid())")
+    interrupt(sh, LAST_STEP, "pg_terminate_backend(pg_backend_pid())")
     assert "terminating connection" in rejection(sh)
 
-    interrupt(last_step, "pg_advisory_xact_lock(1)")
+
+def check_crash_changes_nothing(sh, before):
+    interrupt(sh, LAST_STEP, "pg_advisory_xact_lock(1)")
     query(sh, "BEGIN; SELECT pg_advisory_xact_lock(1); PREPARE TRANSACTION 'pause'")
-    follow(sh, f""". tests/harness/scenario.sh; cd sql/hosted
-                   fails {SWITCH} &
-                   {AWAIT_LOCK}; sql -U postgres -c CHECKPOINT; restart_server immediate; wait $!""")
+    intervene_while_switch_waits(sh, "crash_server")
     assert (query(sh, HAS_EXTENSION), state(sh)) == ("f", before)
     query(sh, "ROLLBACK PREPARED 'pause'")
+
+
+def test_switch_is_interrupted(sh, shop):
+    before = state(sh)
+    check_errors_change_nothing(sh)
+    check_crash_changes_nothing(sh, before)
     switch(sh)
     assert state(sh) == before
 
@@ -316,11 +310,22 @@ def test_switch_is_interrupted(sh, shop):
 def move_back(major):
     """Returns the commands that copy the database shop to the database moved."""
     move = f'cd "$OUT"; OLD=shop NEW=moved\n{MOVE_BACK}'
-    if major >= 17:
+    if major >= DUMP_VERSION:
         return move
     [line] = re.findall(r"delete the line `(.*?)` from both files", prose("switch-editions"))
     load = "psql -X -1"
-    return "use_conda postgresql=17; " + move.replace(load, f"sed -i '/^{line}$/d' keys.sql rest.sql && {load}")
+    move = move.replace(load, f"sed -i '/^{line}$/d' keys.sql rest.sql && {load}")
+    return f"use_conda postgresql={DUMP_VERSION}; {move}"
+
+
+def check_retries_of_digests_are_rejected(sh):
+    for call in (
+        "reserve_request('s', 'digest:v1', 'k', '1')",
+        "begin_attempt('s', 'digest:v1', 'k', '1')",
+        "accept_message('s', 'digest', '1')",
+        "accept_messages('s', '{digest}', '{1}')",
+    ):
+        assert sh.run('! sql -v VERBOSITY=sqlstate -c "SELECT $1"', call) == "ERROR:  0A000"
 
 
 @pytest.mark.one_version
@@ -344,13 +349,7 @@ def test_switch_back(sh, shop, major):
     sh.env["PGDATABASE"] = "moved"
     query(sh, GRANT)
     assert (query(sh, HAS_EXTENSION), state(sh), query(sh, "TABLE public.holder")) == ("f", before, "1")
-    for call in (
-        "reserve_request('s', 'digest:v1', 'k', '1')",
-        "begin_attempt('s', 'digest:v1', 'k', '1')",
-        "accept_message('s', 'digest', '1')",
-        "accept_messages('s', '{digest}', '{1}')",
-    ):
-        assert sh.run('! sql -v VERBOSITY=sqlstate -c "SELECT $1"', call) == "ERROR:  0A000"
+    check_retries_of_digests_are_rejected(sh)
 
 
 @pytest.mark.one_version
@@ -385,12 +384,16 @@ def test_switch_back_lists_additions(sh, owner, major, schema):
     assert query(sh, "SELECT account_id FROM account", PGUSER="app") == "1"
 
 
-def test_switch_off_and_reinstall(sh, shop):
-    switch(sh)
-    before = state(sh)
+def check_removal_fails_if_a_policy_hides_rows(sh):
     query(sh, "ALTER TABLE account ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
     lenient_psql = 'sql -v ON_ERROR_STOP=0 -v ON_ERROR_ROLLBACK=on <<<"$1" 2>&1'
     assert "would be affected by row-level security" in sh.run(lenient_psql, REMOVE)
     query(sh, "ALTER TABLE account NO FORCE ROW LEVEL SECURITY")
+
+
+def test_switch_off_and_reinstall(sh, shop):
+    switch(sh)
+    before = state(sh)
+    check_removal_fails_if_a_policy_hides_rows(sh)
     assert query(sh, f"{REMOVE}\n{HAS_EXTENSION};\n{REINSTALL}\n{GRANT}") == "f"
     assert state(sh) == before
