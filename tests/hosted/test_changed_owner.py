@@ -17,6 +17,14 @@ CHANGE_OWNER = """
 DEBITS = "SELECT idempotency.debit_once(1, key, 10) ->> 'balance' FROM unnest('{before,after,after}'::text[]) AS key"
 
 
+def check_old_and_new_keys_debit_once(tenant):
+    assert tenant("-U", "app", "-c", DEBITS).split() == ["90", "80", "80"]
+
+
+def check_new_owner_can_update(tenant):
+    assert tenant("-c", 'SET ROLE "New owner"', "-f", "sql/hosted/idempotency.sql") == ""
+
+
 @pytest.mark.oldest_version
 @pytest.mark.parametrize("edition", ["sql_edition"], indirect=True)
 @pytest.mark.parametrize(
@@ -39,5 +47,5 @@ def test_debits_after_changed_owner(tenant, edition, operator, preparation):
     statements = operate("SELECT next_statement FROM idempotency.verify_idempotency()")
     assert operate(statements) == ""
     assert operate("SELECT problem FROM idempotency.verify_idempotency()") == ""
-    assert tenant("-U", "app", "-c", DEBITS).split() == ["90", "80", "80"]
-    assert tenant("-c", 'SET ROLE "New owner"', "-f", "sql/hosted/idempotency.sql") == ""
+    check_old_and_new_keys_debit_once(tenant)
+    check_new_owner_can_update(tenant)

@@ -1,6 +1,7 @@
 """The SQL edition limits its search for differing paths, and names the array or object at which it has stopped."""
 
 import pytest
+from harness.definitions import read_limits
 
 pytestmark = pytest.mark.hosted
 
@@ -23,13 +24,22 @@ def items(count):
     return f"(SELECT jsonb_agg(jsonb_build_object('sku', n, 'note', md5(''))) FROM generate_series(1, {count}) AS n)"
 
 
-MEMBERS = "(SELECT jsonb_object_agg(n, 0) FROM generate_series(1, 400000) AS n)"
-ELEMENTS = "to_jsonb(array_fill(true, '{400000}'))"
+# Each costly body exceeds the limit on the search's work, in idempotency_differences(): by its depth, by the product of
+# its depth and size, or by the number of children of one value.
+NEARLY_MOST_LEVELS = read_limits()["max_body_levels"]["value"] - 10
+MANY_LEVELS, MANY_ITEMS = 100, 5000
+MANY_CHILDREN = 400_000
+# The search must still reach every difference in bodies of these sizes.
+ORDINARY_ITEMS = 10_000
+ORDINARY_LEVELS = 50
+
+MEMBERS = f"(SELECT jsonb_object_agg(n, 0) FROM generate_series(1, {MANY_CHILDREN}) AS n)"
+ELEMENTS = f"to_jsonb(array_fill(true, '{{{MANY_CHILDREN}}}'))"
 # The stored body and the retry's. Each pair differs below the last member "a".
 COSTLY = {
-    "deep": (nested(4990, leaf(1)), nested(4990, leaf(2))),
-    "deep_and_stored_large": (nested(100, leaf(items(5000))), nested(100, leaf(2))),
-    "deep_and_retried_large": (nested(100, leaf(1)), nested(100, leaf(items(5000)))),
+    "deep": (nested(NEARLY_MOST_LEVELS, leaf(1)), nested(NEARLY_MOST_LEVELS, leaf(2))),
+    "deep_and_stored_large": (nested(MANY_LEVELS, leaf(items(MANY_ITEMS))), nested(MANY_LEVELS, leaf(2))),
+    "deep_and_retried_large": (nested(MANY_LEVELS, leaf(1)), nested(MANY_LEVELS, leaf(items(MANY_ITEMS)))),
     "wide_array": (nested(1, ELEMENTS), nested(1, "'[]'")),
     "wide_object": (nested(1, MEMBERS), nested(1, f"{MEMBERS} - '1'")),
 }
@@ -54,8 +64,17 @@ def test_paths_of_costly_bodies(paths, shape):
         assert paths(call, *COSTLY[shape]).endswith("/a")
 
 
+def check_paths_in_a_long_array(paths):
+    order, early, last = items(ORDINARY_ITEMS), 7, ORDINARY_ITEMS - 1
+    changed = f"jsonb_set(jsonb_set({order}, '{{{early},sku}}', '0'), '{{{last},note}}', '0')"
+    assert paths(CALLS[0], nested(3, order), nested(3, changed)) == f"/a/a/a/{early}/sku, /a/a/a/{last}/note"
+
+
+def check_path_in_a_deep_message(paths):
+    stored, given = nested(ORDINARY_LEVELS, leaf(1)), nested(ORDINARY_LEVELS, leaf(2))
+    assert paths(CALLS[1], stored, given) == "/a" * ORDINARY_LEVELS + "/leaf"
+
+
 def test_paths_of_ordinary_bodies(paths):
-    order = items(10000)
-    changed = f"jsonb_set(jsonb_set({order}, '{{7,sku}}', '0'), '{{9999,note}}', '0')"
-    assert paths(CALLS[0], nested(3, order), nested(3, changed)) == "/a/a/a/7/sku, /a/a/a/9999/note"
-    assert paths(CALLS[1], nested(50, leaf(1)), nested(50, leaf(2))) == "/a" * 50 + "/leaf"
+    check_paths_in_a_long_array(paths)
+    check_path_in_a_deep_message(paths)

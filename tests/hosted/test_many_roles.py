@@ -8,6 +8,9 @@ UPDATED_FUNCTIONS = "pg_stat_get_xact_tuples_updated('pg_proc'::regclass)"
 # A long access control list is stored in the TOAST table, so each decompression of the list reads blocks there.
 LIST_BLOCKS = "pg_stat_get_xact_blocks_fetched((SELECT reltoastrelid FROM pg_class WHERE relname = 'pg_proc'))"
 GRANT_ROWS = "pg_stat_get_xact_tuples_returned('idempotency_grant'::regclass)"
+# A test compares a cost at two numbers of roles.
+FEW_ROLES, MORE_ROLES, MANY_ROLES = 10, 40, 100
+ROLES_OF_A_LONG_LIST = 700
 only_extension = pytest.mark.parametrize("edition", ["extension"], indirect=True)
 
 
@@ -32,10 +35,15 @@ def superuser(tenant):
     return lambda statements: tenant("-U", "postgres", "-c", f"SET search_path = idempotency; {statements}")
 
 
+def two_batches(first_total, second_total):
+    """Returns the numbers of the first and last role of each batch."""
+    return (1, first_total), (first_total + 1, second_total)
+
+
 def test_restoring_many_roles(tenant, add_roles):
     problems = "SELECT problem, rows FROM verify_idempotency()"
     updates = []
-    for first, last in (1, 10), (11, 100):
+    for first, last in two_batches(FEW_ROLES, MANY_ROLES):
         add_roles(first, last)
         assert tenant("-c", problems) == f"the role lacks privileges that the grant gives|{last - first + 1}"
         updates.append(int(tenant("-c", f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_sync_grants()")))
@@ -44,16 +52,18 @@ def test_restoring_many_roles(tenant, add_roles):
 
 
 def test_verifying_many_roles(tenant, add_roles):
-    for first, last in (1, 700), (701, 1400):
+    """A call that decompressed a list for each of its entries would read more blocks than there are roles."""
+    all_roles = 2 * ROLES_OF_A_LONG_LIST
+    for first, last in two_batches(ROLES_OF_A_LONG_LIST, all_roles):
         add_roles(first, last)
         for call in "idempotency_sync_grants()", "verify_idempotency()":
-            assert 0 < int(tenant("-c", f"SELECT FROM {call}; SELECT {LIST_BLOCKS}")) < 1400, call
+            assert 0 < int(tenant("-c", f"SELECT FROM {call}; SELECT {LIST_BLOCKS}")) < all_roles, call
 
 
 @only_extension
 def test_setting_the_owner_of_many_roles(superuser, add_roles):
     updates = []
-    for first, last in (1, 10), (11, 40):
+    for first, last in two_batches(FEW_ROLES, MORE_ROLES):
         add_roles(first, last)
         assert superuser("SELECT idempotency_sync_grants()") == ""
         updates.append(int(superuser(f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_set_owner('tenant')")))
@@ -64,16 +74,24 @@ def accept(role, scope):
     return f"SET ROLE shop_{role}; SELECT FROM accept_message('shop_{scope}', 'm');"
 
 
-@only_extension
-def test_switching_between_many_roles(superuser, add_roles):
+def check_each_grant_is_read_once(superuser, add_roles):
     # ANALYZE would invalidate the cache.
     superuser("ALTER TABLE idempotency_grant SET (autovacuum_enabled = off)")
-    for first, last in (1, 10), (11, 40):
+    for first, last in two_batches(FEW_ROLES, MORE_ROLES):
         add_roles(first, last)
         superuser("SELECT idempotency_sync_grants()")
         calls = "".join(accept(n, n) for n in range(1, last + 1))
         assert superuser(f"{calls * 2} SELECT {GRANT_ROWS}") == str(last)
-    assert superuser(accept(1, 1) + accept(2, 1)) == "42501"
+
+
+def check_cached_grant_serves_no_other_role(superuser):
+    assert superuser(accept(role=1, scope=1) + accept(role=2, scope=1)) == "42501"
+
+
+@only_extension
+def test_switching_between_many_roles(superuser, add_roles):
+    check_each_grant_is_read_once(superuser, add_roles)
+    check_cached_grant_serves_no_other_role(superuser)
 
 
 @only_extension
@@ -81,7 +99,8 @@ def test_switching_between_many_roles(superuser, add_roles):
 def test_revoking_one_of_many_roles(tenant, superuser, add_roles, change):
     add_roles(1, 3)
     superuser("SELECT idempotency_sync_grants(); GRANT shop_1 TO shop_2")
-    before = f"SET search_path = idempotency; {accept(2, 1)} {accept(3, 3)} SELECT 'accepted'"
+    inherited_call, unrelated_call = accept(role=2, scope=1), accept(role=3, scope=3)
+    before = f"SET search_path = idempotency; {inherited_call} {unrelated_call} SELECT 'accepted'"
     other_session = f'\\! "$PSQL" -Xq -U postgres -c "{change}"'
-    output = tenant("-U", "postgres", "-c", "BEGIN", "-c", before, "-c", other_session, "-c", accept(2, 1))
+    output = tenant("-U", "postgres", "-c", "BEGIN", "-c", before, "-c", other_session, "-c", inherited_call)
     assert output.split() == ["accepted", "42501"]

@@ -13,6 +13,9 @@ pytestmark = pytest.mark.hosted
 QUICK_START = "sql-quick-start/sql-quick-start"
 [INSTALL] = steps("hosted", "Install")
 [UNINSTALL] = steps("hosted", "Uninstall")
+# The quick start debits 100 from a balance of 1000 with this call.
+QUICK_START_DEBIT, ITS_RESPONSE = "SELECT idempotency.debit_once(1, 'checkout-1', 100)", '{"balance": 900}'
+LARGE_ENOUGH_TO_COMPRESS = 20_000
 
 
 @pytest.mark.parametrize("is_extension", [True, False])
@@ -25,7 +28,7 @@ def test_quick_start_as_owner(sh, tenant, is_extension):
         script = re.sub(r"(?m)^CREATE (SCHEMA|EXTENSION) .*", "", script)
     output = sh.run('"$PSQL" -X -e -v VERBOSITY=verbose -f - <<<"$1"', script)
     assert list(judge(ROOT, QUICK_START, output)) == []
-    assert tenant("-U", "webapp", "-c", "SELECT idempotency.debit_once(1, 'checkout-1', 100)") == '{"balance": 900}'
+    assert tenant("-U", "webapp", "-c", QUICK_START_DEBIT) == ITS_RESPONSE
 
 
 def test_uninstall(sh, tenant):
@@ -39,8 +42,9 @@ def test_uninstall(sh, tenant):
 
 def test_stop_using_lz4(sh, edition):
     [clause] = re.findall(r"To stop using lz4.*?(SET COMPRESSION \w+)", prose("reference-views"))
+    body = f"to_jsonb(repeat('x', {LARGE_ENOUGH_TO_COMPRESS}))"
     script = f"""ALTER TABLE idempotency_record ALTER COLUMN response {clause};
-                 SELECT FROM run_sql_once('s', 'a:v1', 'k', to_jsonb(repeat('x', 20000)), 'SELECT $1');
+                 SELECT FROM run_sql_once('s', 'a:v1', 'k', {body}, 'SELECT $1');
                  SELECT pg_column_compression(response) FROM idempotency_record"""
     assert query(sh, script) == "pglz"
 

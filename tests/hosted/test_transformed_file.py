@@ -43,6 +43,17 @@ MIGRATIONS = {
 }
 
 
+def check_invalid_calls_are_rejected(tenant):
+    assert tenant("-c", DEBIT.format(2)) == "22023"
+    assert tenant("-c", "SELECT idempotency.run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1; SELECT 2')") == "22023"
+
+
+def check_changed_column_is_reported(tenant):
+    """verify_idempotency() reads the tables' definitions from the transformed text."""
+    change = "ALTER TABLE idempotency.accepted_position ALTER stream TYPE text COLLATE \"POSIX\""
+    assert 'column "stream" does not have collation' in tenant("-c", change, "-c", PROBLEMS)
+
+
 @pytest.mark.parametrize("migrations", MIGRATIONS)
 def test_transformed_file(tenant, migrate, migrations):
     first, *later = MIGRATIONS[migrations]
@@ -51,8 +62,5 @@ def test_transformed_file(tenant, migrate, migrations):
     for script in later:
         migrate(script)
     assert tenant("-c", DEBIT.format(1), "-c", PROBLEMS) == '{"balance": 99}'
-    assert tenant("-c", DEBIT.format(2)) == "22023"
-    assert tenant("-c", "SELECT idempotency.run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1; SELECT 2')") == "22023"
-    # verify_idempotency() reads the tables' definitions from the transformed text.
-    change = "ALTER TABLE idempotency.accepted_position ALTER stream TYPE text COLLATE \"POSIX\""
-    assert 'column "stream" does not have collation' in tenant("-c", change, "-c", PROBLEMS)
+    check_invalid_calls_are_rejected(tenant)
+    check_changed_column_is_reported(tenant)
