@@ -3,6 +3,10 @@
 # Their SQL creates the roles webapp and jobs, and sets the retentions.
 . tests/hosted/lib/checks.sh
 unset PGOPTIONS
+# The pages set these retentions, and raise an alert if the purge is late by PURGE_ALERT_DAYS.
+ROUTE_RETENTION_DAYS=7 DEBIT_RETENTION_DAYS=90 MESSAGE_RETENTION_DAYS=90 PURGE_ALERT_DAYS=2
+# older_than DAYS: prints an SQL expression for a time that is one day more than DAYS ago.
+older_than() { say "now() - interval '$(($1 + 1)) days'"; }
 
 # blocks LANGUAGE [PATTERN]: prints the pages' code blocks in that language that match PATTERN.
 blocks() {
@@ -38,16 +42,17 @@ for edition in sql extension; do
 
     # The old request and both leases expire. app:v1 is not reconciled, so its attempt must raise no alert.
     run -c "SET search_path = idempotency;
-        UPDATE idempotency_record SET completed_at = now() - interval '10 days' WHERE request_key = 'old';
+        UPDATE idempotency_record SET completed_at = $(older_than $((ROUTE_RETENTION_DAYS + PURGE_ALERT_DAYS)))
+         WHERE request_key = 'old';
         UPDATE idempotency_record SET lease_until = now() - interval '1 hour' WHERE request_key IN ('crashed', 'failed')"
     check "$edition: a crash and a missed purge raise alerts" 'IdempotencyAttemptOverdue IdempotencyPurgeSlow' "$(alerts)"
 
     # The attempt of app:v1, the old debit and the messages outlive their retentions, and the cron job runs.
     run -c "SET search_path = idempotency;
-        UPDATE idempotency_record SET lease_until = now() - interval '8 days' WHERE request_key = 'failed';
-        UPDATE request_result SET created_at = now() - interval '91 days' WHERE request_key = 'old';
-        UPDATE processed_message SET processed_at = now() - interval '91 days';
-        UPDATE accepted_message SET accepted_at = now() - interval '91 days'"
+        UPDATE idempotency_record SET lease_until = $(older_than "$ROUTE_RETENTION_DAYS") WHERE request_key = 'failed';
+        UPDATE request_result SET created_at = $(older_than "$DEBIT_RETENTION_DAYS") WHERE request_key = 'old';
+        UPDATE processed_message SET processed_at = $(older_than "$MESSAGE_RETENTION_DAYS");
+        UPDATE accepted_message SET accepted_at = $(older_than "$MESSAGE_RETENTION_DAYS")"
     # The crontab's variable and command, without the five time fields, and connected to this database.
     job=$(blocks crontab | sed -E "s|^[*]([^ ]* ){5}||; s|postgresql://[^ ]+|postgresql://jobs@/$edition|")
     PATH=$(dirname "$PSQL"):$PATH sh -c "$job"

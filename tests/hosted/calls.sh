@@ -10,14 +10,20 @@ effect() {
     run "${@:2}" -c "SELECT response, http_status FROM run_sql_once('s', 'a:v1', gen_random_uuid()::text, '1', \$c\$$1\$c\$)"
 }
 
+# The limits max_body_levels and default_body_bytes (16 MiB) are in sql/limits.toml.
+MAX_LEVELS=5000 ABOVE_DEFAULT_BYTES=17000000
+# The type numeric allows no more digits before, or after, the decimal point.
+LARGEST_NUMBER=1e131071 LONGEST_FRACTION=0e-16383
+# As text, the large numbers exceed the server's limit of 1 GB, and the fractions are more than twice the default limit.
+LARGE_NUMBERS=9000 FRACTIONS=2500
 # Each of these bodies is small on disk, but too long as text or too deeply nested.
-run <<'SQL'
+run <<SQL
 INSERT INTO account VALUES (1, 1000);
 CREATE TABLE body (name text, value jsonb);
-INSERT INTO body SELECT 'large numbers', jsonb_agg(1e131071) FROM generate_series(1, 9000);
-INSERT INTO body SELECT 'small numbers', jsonb_agg(0e-16383) FROM generate_series(1, 2500);
-INSERT INTO body VALUES ('compressed', to_jsonb(repeat('x', 17000000))),
-    ('deep', (repeat('[', 5001) || repeat(']', 5001))::jsonb);
+INSERT INTO body SELECT 'large numbers', jsonb_agg($LARGEST_NUMBER) FROM generate_series(1, $LARGE_NUMBERS);
+INSERT INTO body SELECT 'small numbers', jsonb_agg($LONGEST_FRACTION) FROM generate_series(1, $FRACTIONS);
+INSERT INTO body VALUES ('compressed', to_jsonb(repeat('x', $ABOVE_DEFAULT_BYTES))),
+    ('deep', (repeat('[', $((MAX_LEVELS + 1))) || repeat(']', $((MAX_LEVELS + 1))))::jsonb);
 SQL
 for name in 'large numbers' 'small numbers' compressed deep; do
     body="(SELECT value FROM body WHERE name = '$name')"
@@ -28,16 +34,21 @@ for name in 'large numbers' 'small numbers' compressed deep; do
     check "a batch rejects the body '$name'" failed "$(run -c "SELECT verdict FROM accept_messages('s', '{m}', ARRAY[$body])")"
 done
 check 'an oversized response is rejected' 22023 "$(sqlstate_of effect "SELECT value FROM body WHERE name = 'large numbers'")"
-check '5000 levels are allowed' t "$(run -c "SELECT accept_message('s', 'deep', value -> 0) FROM body WHERE name = 'deep'")"
+check "$MAX_LEVELS levels are allowed" t \
+    "$(run -c "SELECT accept_message('s', 'deep', value -> 0) FROM body WHERE name = 'deep'")"
 
-# Contracts lower the limits. The refusal has 9000 two-byte characters, and is returned by a call and by its retry.
+# Contracts lower the limits. The refusal has two-byte characters, and is returned by a call and by its retry.
+# Its limit is odd, so the truncation must drop half a character.
+REFUSAL_CHARACTERS=9000 MAX_RESPONSE_BYTES=10001
 run -c "SELECT define_operation('accept:v1', max_request_bytes => 1000, retention => '1 day')" \
-    -c "SELECT define_operation('refuse:v1', save_refusals => true, max_response_bytes => 10001)"
+    -c "SELECT define_operation('refuse:v1', save_refusals => true, max_response_bytes => $MAX_RESPONSE_BYTES)"
 check 'a number of 1000 digits fits, and one of 1001 does not' 'accepted failed' \
     "$(results -c "SELECT verdict FROM accept_messages('s', '{a,b}', '{1e999,1e1000}')")"
-check 'a long refusal is returned whole, and stored truncated' 'bytes=18000 bytes=10000' "$(named run -c "
+check 'a long refusal is returned whole, and stored truncated' \
+    "bytes=$((2 * REFUSAL_CHARACTERS)) bytes=$((MAX_RESPONSE_BYTES - 1))" "$(named run -c "
     SELECT octet_length(r.message) AS bytes FROM unnest('{k,k}'::text[]) AS k,
-        run_sql_once('s', 'refuse:v1', k, '1', 'DO ''BEGIN RAISE USING MESSAGE = repeat(chr(233), 9000); END''') AS r")"
+        run_sql_once('s', 'refuse:v1', k, '1',
+            'DO ''BEGIN RAISE USING MESSAGE = repeat(chr(233), $REFUSAL_CHARACTERS); END''') AS r")"
 
 for settings in '"ignored_paths": ["/a"]' '"default_values": {"a": 1}' '"keep_request": "digest"' '"keep_response": "nothing"' \
     '"keep_request": "redacted", "redacted_request_paths": ["/a"]'; do
@@ -69,13 +80,17 @@ check 'a reservation cannot commit after SET CONSTRAINTS' 'acquired open ERROR: 
 check 'a reservation can be completed after SET CONSTRAINTS' 'acquired completed' \
     "$(results "${RESERVE[@]}" "${IMMEDIATE[@]}" "${IMMEDIATE[@]}" -c "SELECT state FROM complete_request('1')" -c COMMIT)"
 
-# With sequential scans, 200 calls would read about 20000 rows of a table, and the last query would name that table.
+# With sequential scans, each call would read all earlier rows of a table. The last query names any table from which
+# the calls have read more than half of that.
+CALLS=200
+SEQUENTIAL_ROWS=$((CALLS * CALLS / 2))
 TABLES='idempotency_record, accepted_message, request_result'
 run -c "TRUNCATE $TABLES" -c "VACUUM ANALYZE $TABLES, accepted_position, idempotency_attempt_history"
-check 'calls use the indexes of tables that were analyzed while empty' count=200 "$(named run -c BEGIN -c "
-    SELECT count(*) FROM generate_series(1, 200) AS n, CAST(n AS text) AS k,
+check 'calls use the indexes of tables that were analyzed while empty' "count=$CALLS" "$(named run -c BEGIN -c "
+    SELECT count(*) FROM generate_series(1, $CALLS) AS n, CAST(n AS text) AS k,
         debit_once(1, k, 1), accept_message('s', k), accept_messages('t', ARRAY[k]), accept_position('s', k, 1),
         run_sql_once('s', 'a:v1', k, '1', 'SELECT 1'), begin_attempt('s', 'b:v1', k, '1', token => md5(k)::uuid) AS b,
         release_attempt('s', 'b:v1', k, b.token) AS r, begin_attempt('s', 'b:v1', r.request_key, '1') AS again" -c "
     SELECT relname FROM pg_class
-     WHERE relnamespace = 'idempotency'::regnamespace AND pg_stat_get_xact_tuples_returned(oid) > 10000")"
+     WHERE relnamespace = 'idempotency'::regnamespace
+       AND pg_stat_get_xact_tuples_returned(oid) > $((SEQUENTIAL_ROWS / 2))")"

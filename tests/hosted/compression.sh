@@ -8,10 +8,12 @@ check 'the installer succeeds with lz4 as the default' '' "$(run -c 'SET default
 
 # A caller whose default is pglz uses every function that stores a body.
 PGOPTIONS+=' -c default_toast_compression=pglz'
-BODY="to_jsonb(repeat('x', 8192))" TOKEN="md5('t')::uuid"
+# The server compresses a row above about 2 kB. Even a limit near max_body_bytes must not exempt the body from lz4.
+BODY_BYTES=8192 HIGH_LIMIT=200000000
+BODY="to_jsonb(repeat('x', $BODY_BYTES))" TOKEN="md5('t')::uuid"
 run <<SQL
 INSERT INTO account VALUES (1, 0);
-SELECT configure_operation('a:v1', '{"max_request_bytes": 200000000, "max_response_bytes": 200000000}');
+SELECT configure_operation('a:v1', '{"max_request_bytes": $HIGH_LIMIT, "max_response_bytes": $HIGH_LIMIT}');
 SELECT FROM unnest('{completed,checkpoint,verdict}'::text[]) AS k, begin_attempt('s', 'a:v1', k, $BODY, '1 microsecond', $TOKEN);
 SQL
 named run -1 -f - >"$WORK/settings" <<SQL
@@ -29,8 +31,9 @@ SELECT FROM accept_messages('s', '{batch}', ARRAY[$BODY]);
 SELECT current_setting('default_toast_compression') AS after;
 SQL
 check "the caller's setting is unchanged" 'in_effect="pglz" after=pglz' "$(<"$WORK/settings")"
-# The calls have stored 6 requests, 4 large responses, 1 checkpoint and 3 messages.
-check 'all bodies use lz4' 'method=lz4 count=14' "$(named run -c "
+# The calls have stored these numbers of large bodies.
+requests=6 large_responses=4 checkpoints=1 messages=3
+check 'all bodies use lz4' "method=lz4 count=$((requests + large_responses + checkpoints + messages))" "$(named run -c "
     SELECT method, count(*) FROM (
         SELECT unnest(ARRAY[pg_column_compression(request), pg_column_compression(response), pg_column_compression(recovery_data)])
           FROM idempotency_record

@@ -33,9 +33,12 @@ blocked_by() {
 prepare_transaction keys "SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm'), accept_position('s', 't', 1),
         run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
     SELECT FROM account WHERE account_id = 2 FOR UPDATE"
+# 2.5 milliseconds end before this lock_timeout, but 2.5 seconds would not.
+UNITLESS_WAIT=2.5 LOCK_TIMEOUT=2s
 for call in "debit_once(1, 'k', 1)" "accept_message('s', 'm')" "accept_messages('s', '{m}')" \
     "accept_position('s', 't', 1)" "reserve_request('s', 'a:v1', 'k', '1')"; do
-    check "a wait_timeout without a unit is in milliseconds: $call" idempotency_in_progress "$(error_of 2.5 2s "$call")"
+    check "a wait_timeout without a unit is in milliseconds: $call" idempotency_in_progress \
+        "$(error_of "$UNITLESS_WAIT" "$LOCK_TIMEOUT" "$call")"
     check "a shorter lock_timeout applies: $call" 55P03 "$(error_of 1h 10ms "$call")"
 done
 check 'a locked account is not a key in progress' 55P03 "$(error_of 0 20ms "debit_once(2, 'k', 1)")"

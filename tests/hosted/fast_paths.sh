@@ -9,10 +9,11 @@ run -c "CREATE FUNCTION idempotency.concat(text, anyelement) RETURNS text LANGUA
 install_edition sql
 PGOPTIONS+=' -c statement_timeout=60s'
 run -U postgres -c 'ALTER ROLE tenant SET track_functions = pl'
-run <<'SQL'
+SMALL_LIMIT=20
+run <<SQL
 SELECT configure_operation('kept:v1', '{"retention": "2 hours"}'),
        configure_operation('short:v1', '{"max_key_bytes": 3}'),
-       configure_operation('small:v1', '{"max_request_bytes": 20, "max_response_bytes": 20}'),
+       configure_operation('small:v1', '{"max_request_bytes": $SMALL_LIMIT, "max_response_bytes": $SMALL_LIMIT}'),
        configure_operation('busy:v1', '{"transient_statuses": [429], "wait_timeout": "0"}');
 SQL
 
@@ -68,13 +69,15 @@ check 'a deleted reservation cannot be completed' 'acquired ERROR:  55000' \
     "$(fails transaction "$(reserve gone)" "DELETE FROM idempotency_record WHERE request_key = 'gone'" "$(complete gone)")"
 
 # In each call, one argument is invalid or violates the operation's contract.
-LONG="to_jsonb(repeat('x',30))"
+LONG="to_jsonb(repeat('x',$((SMALL_LIMIT + 10))))"
+DEFAULT_KEY_BYTES=255 LOWEST_STATUS=100
 for arguments in "' ', 'a:v1', 'k', '1'" "'s', 'a', 'k', '1'" "'s', 'accept:v1', 'k', '1'" "'s', 'a:v1', '', '1'" \
-    "'s', 'a:v1', 'k', NULL" "'s', 'a:v1', repeat('k', 256), '1'" "'s', 'small:v1', 'k', $LONG" "'s', 'short:v1', 'long', '1'"; do
+    "'s', 'a:v1', 'k', NULL" "'s', 'a:v1', repeat('k', $((DEFAULT_KEY_BYTES + 1))), '1'" \
+    "'s', 'small:v1', 'k', $LONG" "'s', 'short:v1', 'long', '1'"; do
     check "reserve_request rejects $arguments" 22023 "$(sqlstate_of run -c "SELECT reserve_request($arguments, '0')")"
 done
 check 'a negative wait_timeout is rejected' 22023 "$(sqlstate_of run -c "$(reserve k a:v1 "'-1 s'")")"
-for arguments in "a:v1 NULL 200" "a:v1 '7' 99" "small:v1 $LONG 200"; do
+for arguments in "a:v1 NULL 200" "a:v1 '7' $((LOWEST_STATUS - 1))" "small:v1 $LONG 200"; do
     read -r operation response status <<<"$arguments"
     check "complete_request rejects $arguments" 'acquired ERROR:  22023' \
         "$(fails transaction "$(reserve k "$operation")" "$(complete k "$operation" "$response" "$status")")"
@@ -99,12 +102,15 @@ check 'a call that loses the race replays, and leaves no reservation open' 'comp
 
 prepare_transaction table 'LOCK idempotency_record IN SHARE MODE'
 transaction "$(reserve locked)" "$COMPLETE_CURRENT" 'SHOW lock_timeout' >"$WORK/locked" &
-await_lock "waitstart < clock_timestamp() - interval '20 ms'"
+# A wait_timeout of 0 is a lock_timeout of 1 ms, which the call must outlast.
+PAST_THE_TIMEOUT='20 ms'
+await_lock "waitstart < clock_timestamp() - interval '$PAST_THE_TIMEOUT'"
 commit_prepared table
 wait
 check 'a call waits for a locked table, and restores lock_timeout to 0' 'acquired completed 0' "$(<"$WORK/locked")"
 
-# A lock timeout that fires as the lock is granted is reported later. This set_config() reports it after the insert.
+# A lock timeout that fires as the lock is granted is reported later. This set_config() reports it after the insert,
+# in its second call for lock_timeout, which restores the caller's value.
 run -U postgres <<'SQL'
 CREATE SCHEMA late;
 CREATE SEQUENCE late.calls;

@@ -27,7 +27,8 @@ check "effects run with the caller's privileges" '"app"' \
     "$(run -U app -c "SELECT response FROM idempotency.run_once('s', 'who:v1', 'k', '1', 'shop.who(jsonb)')")"
 check 'level use can store a refusal' refused "$(run -U app \
     -c "SELECT state FROM idempotency.run_sql_once('s', 'refuse:v1', 'k', '1', 'DO ''BEGIN RAISE raise_exception; END''')")"
-for wrong in NULL "'shop.who(jsonb)', 999" "'now()'"; do
+INVALID_STATUS=999
+for wrong in NULL "'shop.who(jsonb)', $INVALID_STATUS" "'now()'"; do
     check "an invalid effect or status is reported: $wrong" 22023 \
         "$(sqlstate_of run -U app -c "SELECT idempotency.run_once('s', 'who:v1', 'wrong', '1', $wrong)")"
 done
@@ -56,6 +57,7 @@ SELECT format('CREATE TEMP TABLE %I (%s)', c.relname, string_agg(format('%I %s%s
   FROM pg_class AS c JOIN pg_attribute AS a ON a.attrelid = c.oid AND a.attnum > 0 JOIN pg_type AS t ON t.oid = a.atttypid
  WHERE c.relnamespace = 'idempotency'::regnamespace AND c.relkind IN ('r', 'c') GROUP BY c.relname \gexec
 SET search_path = pg_temp, pg_catalog, idempotency;
+-- Any low bound shows that the query has found the functions.
 SELECT count(plpgsql_validator(p.oid)) > 10 AS compiled FROM pg_proc AS p JOIN pg_language AS l ON l.oid = p.prolang
  WHERE l.lanname = 'plpgsql' AND p.pronamespace = 'idempotency'::regnamespace AND has_function_privilege(p.oid, 'EXECUTE');
 RESET search_path;
@@ -75,6 +77,7 @@ SELECT state FROM pg_temp.key, run_sql_once(a || b, 'type:v1', '3', '1', 'SELECT
 SELECT state FROM pg_temp.key, begin_attempt(a || b, 'type:v1', '4', '1');
 ROLLBACK;
 SQL
+# consume_once adds 1 to the balance of 900 that the debit above has left.
 check "no call uses the caller's types" "compiled=t consume_once=901 verdict=accepted accept_message=f state=acquired \
 request_key=1 state=completed state=completed state=abandoned state=completed state=acquired" "$(<"$WORK/types")"
 
@@ -108,6 +111,8 @@ run -U app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'k', '1', '1 microsec
 VIEWS="SELECT kind FROM idempotency_attention;
     SELECT request, token IS NOT NULL AS token FROM idempotency_keys WHERE operation = 'charge:v1';
     SELECT count(*) AS operations FROM idempotency_operations"
+# The three built-in operations, and refuse:v1.
+OPERATIONS=4
 MAINTENANCE=('SELECT state FROM claim_stale_attempts(1)'
     "SELECT state FROM reconcile_attempt('s', 'charge:v1', 'k', 'refused', 'checked')"
     "SELECT forget_request('s', 'charge:v1', 'k')" "SELECT forget_scope('t')"
@@ -115,7 +120,8 @@ MAINTENANCE=('SELECT state FROM claim_stale_attempts(1)'
 check 'level use cannot read the views' 'ERROR:  42501' "$(until_error -U app -c "$VIEWS")"
 
 grant operator read
-check 'the views hide requests from level read' 'kind=stale request= token=f operations=4' "$(named run -U operator -c "$VIEWS")"
+check 'the views hide requests from level read' "kind=stale request= token=f operations=$OPERATIONS" \
+    "$(named run -U operator -c "$VIEWS")"
 check 'level read has the monitoring views' 'stale_attempts=1 executed_total= without_key=' \
     "$(named run -U operator -c 'SELECT FROM idempotency_purge_progress, idempotency_estimate LIMIT 0' \
         -c "SELECT stale_attempts, executed_total, without_key FROM idempotency_metrics WHERE operation = 'charge:v1'")"
@@ -125,7 +131,8 @@ for role in app operator; do
 done
 
 grant operator support
-check 'the views show requests to level support' 'kind=stale request=1 token=f operations=4' "$(named run -U operator -c "$VIEWS")"
+check 'the views show requests to level support' "kind=stale request=1 token=f operations=$OPERATIONS" \
+    "$(named run -U operator -c "$VIEWS")"
 for role in app operator; do
     check "$role cannot reconcile, erase or purge" 42501 "$(sqlstates $role "${MAINTENANCE[@]}")"
     check "$role cannot read the history" 42501 "$(sqlstate_of run -U $role -c 'TABLE idempotency_attempt_events')"
@@ -133,7 +140,8 @@ done
 
 grant operator operate
 check 'level operate reads the history' begun "$(run -U operator -c 'SELECT DISTINCT event FROM idempotency_attempt_events')"
-check 'the views show tokens to level operate' 'kind=stale request=1 token=t operations=4' "$(named run -U operator -c "$VIEWS")"
+check 'the views show tokens to level operate' "kind=stale request=1 token=t operations=$OPERATIONS" \
+    "$(named run -U operator -c "$VIEWS")"
 check 'level operate can reconcile, erase and purge' 'state=unknown state=refused forget_request=t forget_scope=0 purged=0' \
     "$(printf '%s;\n' "${MAINTENANCE[@]}" | named run -U operator)"
 

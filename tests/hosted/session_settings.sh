@@ -22,34 +22,37 @@ tenant_database extension
 install_edition extension
 
 # The last three calls must fail: a key is reused, an effect has two statements, and an effect is a COPY.
-# The long field name with a newline tests the quoting in the first error.
+# The field name has a newline and exceeds max_path_bytes, which tests the quoting in the first error.
 cat >"$WORK/calls.sql" <<'SQL'
 \set VERBOSITY default
 \set SHOW_CONTEXT never
+\set name_length 300
 SET client_encoding = UTF8;
 BEGIN;
 SELECT FROM define_operation('a:v1', retention => '1 day 2 hours'), configure_operation('a:v1', '{"wait_timeout": "1.5 s"}');
 SELECT state, extract(epoch FROM expires_at - completed_at) AS seconds
-  FROM run_sql_once('s', 'a:v1', 'k', jsonb_build_object(E'a\n' || repeat('b', 300), 1), 'SELECT 1');
+  FROM run_sql_once('s', 'a:v1', 'k', jsonb_build_object(E'a\n' || repeat('b', :name_length), 1), 'SELECT 1');
 SELECT state FROM reserve_request('s', 'a:v1', 'open', '1');
 SELECT state FROM complete_request('1');
 SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1', '1 hour');
 SELECT purge_idempotency_batch(10) AS purged, count(*) AS keys FROM idempotency_keys;
 \set ON_ERROR_STOP off
 \set ON_ERROR_ROLLBACK on
-SELECT run_sql_once('s', 'a:v1', 'k', jsonb_build_object(E'a\n' || repeat('b', 300), 2), 'SELECT 1');
+SELECT run_sql_once('s', 'a:v1', 'k', jsonb_build_object(E'a\n' || repeat('b', :name_length), 2), 'SELECT 1');
 SELECT run_sql_once('s', 'a:v1', 'two', '1', 'SELECT 1; SELECT 2; ');
 SELECT run_sql_once('s', 'a:v1', 'copy', '1', 'COPY account TO STDOUT');
 ROLLBACK;
 SQL
+# The retention of a:v1 is 1 day and 2 hours.
+RETENTION_SECONDS=$(((24 + 2) * 60 * 60))
 for edition in sql extension; do
     PGDATABASE=$edition
     grant app use operator operate
     check "$edition: odd settings cause no false problem" '' "$(odd problems)"
     usual=$(named results -f "$WORK/calls.sql")
     check_match "$edition: under the usual settings, only the last three calls fail" \
-        '^state=completed seconds=93600.000000 state=acquired state=completed state=acquired purged=0 keys=3 '\
-'ERROR:  idempotency key reused.*ERROR.*ERROR' "$usual"
+        "^state=completed seconds=$RETENTION_SECONDS.000000 state=acquired state=completed state=acquired \
+purged=0 keys=3 ERROR:  idempotency key reused.*ERROR.*ERROR" "$usual"
     check "$edition: odd settings give the same results and errors" "$usual" "$(odd named results -f "$WORK/calls.sql")"
 
     run -c 'ALTER TABLE account DROP CONSTRAINT account_balance_check' -c 'REVOKE EXECUTE ON FUNCTION debit_once FROM app'
