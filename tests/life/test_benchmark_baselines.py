@@ -31,28 +31,11 @@ SETUP = """
     CREATE CONSTRAINT TRIGGER hold AFTER INSERT ON {table} INITIALLY DEFERRED FOR EACH ROW
         WHEN (current_setting('application_name') IN ('commits', 'rolls_back')) EXECUTE FUNCTION hold()"""
 
-# call NAME [NUMBER] sends request NUMBER with the key 'k'. Without an effect, a first call stores the response "NAME".
-SCENARIO = r"""
-    call() {
-        PGAPPNAME=$1 PGOPTIONS='-c statement_timeout=60s' "$CLIENT_BIN/pgbench" -n -t 1 -M prepared -f "$OUT/script" \
-            -D account=1 -D operation=a:v1 -D key=k -D "amount=${2:-1}" -D "request=${2:-1}" -D "response=\"$1\"" \
-            2>&1 >/dev/null | sed -n "s/.*ERROR: */$1: /p" || true
-    }
-    PGOPTIONS='-c client_min_messages=warning' sql -f tests/bench/sql/baselines.sql -c "$2"
-    call "$1" &
-    is_held="SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')"
-    while kill -0 $! 2>/dev/null && [ "$(sql -c "$is_held")" = f ]; do sleep 0.01; done
-    call duplicate
-    wait
-    call retry
-    call different 2
-    sql -c "SELECT json_object_agg(caller, response) FROM responses" \
-        -c "SELECT sum(balance) FROM (TABLE by_hand.account UNION ALL TABLE reserving.account) AS accounts"
-"""
 RECORD = "INSERT INTO responses VALUES (current_setting('application_name'), :response);\n"
 RECORD_EITHER = f"\\if :acquired\n{RECORD}\\else\n{RECORD.replace(':response', ':stored')}\\endif\n"
+AMPLE_BALANCE = 10
 # With a balance of 1, a concurrent duplicate finds that the first call has taken the money.
-CASES = [(script, 10) for script in TABLES] + [("debit_by_hand", 1), ("run_function", 1)]
+CASES = [(script, AMPLE_BALANCE) for script in TABLES] + [("debit_by_hand", 1), ("run_function", 1)]
 
 
 @pytest.mark.parametrize("first", ["commits", "rolls_back"])
@@ -60,7 +43,7 @@ CASES = [(script, 10) for script in TABLES] + [("debit_by_hand", 1), ("run_funct
 def test_benchmark_baseline(sh, database, script, balance, first):
     record = RECORD_EITHER if script in FUNCTIONS else RECORD
     (sh.folder / "script").write_text((ROOT / f"tests/bench/scripts/{script}.sql").read_text() + record)
-    output = sh.run(SCENARIO, first, SETUP.format(table=TABLES[script], balance=balance))
+    output = sh.run(". tests/life/lib/call_baseline.sh", first, SETUP.format(table=TABLES[script], balance=balance))
     *lines, responses, total = output.splitlines()
     errors, responses = dict(line.split(": ", 1) for line in lines), json.loads(responses)
 
@@ -81,16 +64,17 @@ def test_benchmark_baseline(sh, database, script, balance, first):
         expected["duplicate"] = ""
 
     assert (responses, errors) == (expected, expected_errors)
-    assert 2 * balance - int(total) == (script in WITH_EFFECT)
+    initial_total = 2 * balance  # SETUP creates two accounts.
+    assert initial_total - int(total) == (script in WITH_EFFECT)
 
 
 def test_credit_baseline_credits_each_message_once(sh, database):
-    """Four clients send the same 20 messages."""
+    """All clients send the same messages, each of which credits 1."""
+    clients, messages = 4, 20
     script = (ROOT / "tests/bench/scripts/consume_statement.sql").read_text()
     (sh.folder / "script").write_text(f"\\set key :key + 1\n{script}")
-    code = r"""PGOPTIONS='-c client_min_messages=warning' sql -f tests/bench/sql/baselines.sql
-               sql -c 'INSERT INTO by_hand.account VALUES (1, 0)'
-               "$CLIENT_BIN/pgbench" -n -c 4 -t 20 -M prepared -f "$OUT/script" \
-                   -D account=1 -D key=0 -D amount=1 >/dev/null
-               sql -c 'SELECT balance FROM by_hand.account'"""
-    assert sh.run(code).strip() == "20"
+    install = """PGOPTIONS='-c client_min_messages=warning' sql -f tests/bench/sql/baselines.sql -c "$1" """
+    assert sh.run(install, "INSERT INTO by_hand.account VALUES (1, 0)") == ""
+    send = '"$CLIENT_BIN/pgbench" -n -M prepared -f "$OUT/script" -D account=1 -D key=0 -D amount=1 "$@" >/dev/null'
+    assert sh.run(send, f"--client={clients}", f"--transactions={messages}") == ""
+    assert sh.run("sql -c 'SELECT balance FROM by_hand.account'") == str(messages)

@@ -1,5 +1,8 @@
 """reset_request() writes the key and the login role to the server log, in both editions."""
 
+import re
+from pathlib import Path
+
 import pytest
 
 pytestmark = pytest.mark.life
@@ -12,9 +15,10 @@ RESET = r"""SELECT FROM run_sql_once('s', 'a:v1', E'k\nLOG:  forged', '"secret"'
 @pytest.mark.parametrize("edition", INSTALL)
 def test_reset_is_logged(sh, database, edition):
     sh.run('sql -c "CREATE ROLE ada LOGIN SUPERUSER" -c "CREATE SCHEMA idempotency"')
-    code = """PGOPTIONS='-c search_path=idempotency' sql -U ada -c "$1" -c "$2" -c "$3" >/dev/null
-              grep -o 'LOG:  idempotency key was reset.*' "$HARNESS_CLUSTER/server.log" """
-    assert sh.run(code, INSTALL[edition], *RESET.split(";")) == (
+    as_ada = """PGOPTIONS='-c search_path=idempotency' sql -U ada -c "$1" -c "$2" -c "$3" >/dev/null"""
+    assert sh.run(as_ada, INSTALL[edition], *RESET.split(";")) == ""
+    log = Path(sh.env["HARNESS_CLUSTER"], "server.log").read_text()
+    assert re.findall("LOG:  idempotency key was reset.*", log) == [
         r'LOG:  idempotency key was reset by login role "ada": scope "s", operation "a:v1", key "k\nLOG:  forged", '
         "state completed"
-    )
+    ]

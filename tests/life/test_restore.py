@@ -18,16 +18,20 @@ ROW_SECURITY = "Row-level security on `account`"
 CREATE_DATABASE = "createdb -T template0 -O shop_owner restored"
 EXTENSION = "CREATE EXTENSION idempotency SCHEMA idempotency"
 SQL_EDITION = f"\\i '{ROOT}/sql/hosted/idempotency.sql'"
-# The many accounts load slowly, so that a parallel restore loads the other tables first.
-CONTENTS = """
-    INSERT INTO account SELECT n, 1000 FROM generate_series(50000, 1, -1) AS n;
+# This many accounts load slowly, so that a parallel restore loads the other tables first.
+ACCOUNTS = 50000
+BALANCE, DEBIT, CREDIT = 1000, 100, 50
+CONTENTS = f"""
+    INSERT INTO account SELECT n, {BALANCE} FROM generate_series({ACCOUNTS}, 1, -1) AS n;
     CREATE TABLE public.account_name (account_id bigint REFERENCES account);
     INSERT INTO public.account_name VALUES (1);
-    SELECT configure_operation('debit:v1', '{"retention": "90 days"}'), debit_once(1, 'k', 100);
-    SELECT consume_once('billing', md5('m')::uuid, 1, 50);
-    SELECT grant_idempotency('webapp', 'use', '{*}'), grant_idempotency('jobs', 'operate', '{*}');
+    SELECT configure_operation('debit:v1', '{{"retention": "90 days"}}'), debit_once(1, 'k', {DEBIT});
+    SELECT consume_once('billing', md5('m')::uuid, 1, {CREDIT});
+    SELECT grant_idempotency('webapp', 'use', '{{*}}'), grant_idempotency('jobs', 'operate', '{{*}}');
     GRANT SELECT ON account TO jobs"""
-RETRIES = "SELECT debit_once(1, 'k', 100), consume_once('billing', md5('m')::uuid, 1, 50)"
+RETRIES = f"SELECT debit_once(1, 'k', {DEBIT}), consume_once('billing', md5('m')::uuid, 1, {CREDIT})"
+# The debit's response, and NULL for the redelivered message.
+REPLAYS = f'{{"balance": {BALANCE - DEBIT}}}|'
 PRIVILEGES = """
     SELECT o.name, a.grantor::regrole, a.grantee::regrole, a.privilege_type,
            a.is_grantable AND a.grantee <> a.grantor
@@ -51,8 +55,8 @@ class Shop:
     sh: Shell
     privileges: str = ""
 
-    def run(self, code: str) -> str:
-        return self.sh.run(f'cd "$OUT"; PATH=$CLIENT_BIN:$PATH\n{code}')
+    def run(self, code: str, role: str = "postgres") -> str:
+        return self.sh.run(f'cd "$OUT"; PATH=$CLIENT_BIN:$PATH\n{code}', PGUSER=role)
 
     def follow(self, *headings: str) -> None:
         output = self.run("\n".join(map(commands, headings)))
@@ -71,17 +75,19 @@ class Shop:
         self.follow("Back up")
 
     def restore_plainly(self) -> str:
-        return self.run(f"{CREATE_DATABASE}; pg_restore -d restored shop.dump || true")
+        self.run(CREATE_DATABASE)
+        return self.run("pg_restore -d restored shop.dump || true")
 
     def dump_the_restored_database(self) -> None:
-        self.run("pg_dump -Fc -f shop.dump restored; dropdb restored")
+        self.run("pg_dump -Fc -f shop.dump restored")
+        self.run("dropdb restored")
 
     def check(self, owner: str = "shop_owner") -> None:
         """The restored database has the original's privileges and records, and its owner controls access."""
         original = self.privileges.replace("shop_owner", owner)
         assert set(self.query("postgres", PRIVILEGES).splitlines()) == set(original.splitlines())
-        assert self.query("webapp", RETRIES) == '{"balance": 900}|'
-        assert self.query("jobs", "SELECT balance FROM account WHERE account_id = 1") == "950"
+        assert self.query("webapp", RETRIES) == REPLAYS
+        assert self.query("jobs", "SELECT balance FROM account WHERE account_id = 1") == str(BALANCE - DEBIT + CREDIT)
         assert self.query(owner, "SELECT retention FROM operation_contract") == "90 days"
         assert self.query(owner, "SELECT * FROM verify_idempotency()") == ""
         assert self.query(owner, "SELECT revoke_idempotency('webapp')") == ""
@@ -91,7 +97,8 @@ class Shop:
 
 @pytest.fixture
 def shop(sh: Shell, database: None) -> Shop:
-    sh.run("for role in shop_owner new_owner webapp jobs; do sql -c \"CREATE ROLE $role LOGIN\"; done")
+    roles = "shop_owner", "new_owner", "webapp", "jobs"
+    sh.run('sql "$@"', *(f"--command=CREATE ROLE {role} LOGIN" for role in roles))
     return Shop(sh)
 
 
@@ -104,7 +111,8 @@ def in_parallel(shop: Shop) -> None:
 
 
 def by_owner(shop: Shop) -> None:
-    shop.run(f"sql -c 'ALTER ROLE shop_owner CREATEDB'; PGUSER=shop_owner\n{commands(ONE_ROLE)}")
+    shop.run("sql -c 'ALTER ROLE shop_owner CREATEDB'")
+    shop.run(commands(ONE_ROLE), role="shop_owner")
 
 
 def with_role(shop: Shop) -> None:
@@ -125,15 +133,24 @@ def test_restore(shop: Shop, restore: Callable[[Shop], None]) -> None:
     shop.follow("Finish the restore")
 
 
-def test_restore_of_a_superusers_extension(shop: Shop) -> None:
-    shop.create(EXTENSION, "postgres")
+def check_superusers_restore_in_one_transaction(shop: Shop) -> None:
     shop.follow(SUPERUSER)
     assert shop.run(commands("Finish the restore").replace("shop_owner", "postgres")).endswith("(0 rows)")
     shop.check("postgres")
 
+
+def check_superusers_restore_in_parallel(shop: Shop) -> None:
     [option] = re.findall(r"If a superuser owns the tables, omit `(.*?)`", prose("backup"))
-    shop.run(f"dropdb restored; {CREATE_DATABASE}\n{commands(PARALLEL).replace(option, '')}")
+    shop.run(CREATE_DATABASE)
+    shop.run(commands(PARALLEL).replace(option, ""))
     shop.check("postgres")
+
+
+def test_restore_of_a_superusers_extension(shop: Shop) -> None:
+    shop.create(EXTENSION, "postgres")
+    check_superusers_restore_in_one_transaction(shop)
+    shop.run("dropdb restored")
+    check_superusers_restore_in_parallel(shop)
 
 
 def test_restore_in_parallel_without_accounts(shop: Shop) -> None:
@@ -143,14 +160,15 @@ def test_restore_in_parallel_without_accounts(shop: Shop) -> None:
     shop.create(EXTENSION, contents=contents)
     referenced = "SELECT DISTINCT confrelid::regclass FROM pg_constraint WHERE contype = 'f'"
     assert shop.query("postgres", referenced, "shop") == "account"
-    shop.run(f"{commands(PREPARE)}\n{commands('Load the dump').replace('-1', '-j 8')}")
+    shop.run(commands(PREPARE))
+    shop.run(commands("Load the dump").replace("-1", "-j 8"))
     assert shop.query("webapp", "SELECT accept_message('s', 'm')") == "f"
     for table in "idempotency_record", "idempotency_attempt_history", "idempotency_provider_secret":
         assert shop.query("postgres", f"TABLE {table}") == shop.query("postgres", f"TABLE {table}", "shop") != ""
 
 
 def debit_as_tenant(shop: Shop, account: int, database: str = "restored") -> str:
-    """Debits an account in a session that belongs to the tenant of account 2."""
+    """Debits 1 from an account, in a session that belongs to the tenant of account 2."""
     return shop.query("webapp", f"SET app.account_id = 2; SELECT debit_once({account}, '{database}', 1)", database)
 
 
@@ -246,19 +264,21 @@ def test_restore_without_a_superuser(shop: Shop, start_server: Callable[..., Non
     shop.create(edition)
     shop.run("sql -c 'CREATE ROLE worker LOGIN IN ROLE webapp' -c 'ALTER ROLE shop_owner CREATEDB'")
     [option] = re.findall(r"add `(--[\w-]+)` to `pg_dumpall`", prose("backup"))
-    shop.run("PGUSER=shop_owner\n" + commands("Back up").replace("pg_dumpall", f"pg_dumpall {option}"))
+    shop.run(commands("Back up").replace("pg_dumpall", f"pg_dumpall {option}"), role="shop_owner")
     start_server()
     shop.run("sql -c 'CREATE ROLE administrator LOGIN CREATEROLE CREATEDB'")
-    shop.run(f"PGUSER=administrator\n{commands('Restore', 1)}\nPGUSER=shop_owner\n{commands(ONE_ROLE)}")
+    shop.run(commands("Restore", index=1), role="administrator")
+    shop.run(commands(ONE_ROLE), role="shop_owner")
     shop.follow("Finish the restore")
-    assert shop.query("worker", RETRIES) == '{"balance": 900}|'
+    assert shop.query("worker", RETRIES) == REPLAYS
     shop.check()
 
 
 @pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
 def test_restore_of_a_whole_server(shop: Shop, start_server: Callable[..., None], edition: str) -> None:
     shop.create(edition)
-    shop.run("sql -c 'ALTER DATABASE shop RENAME TO restored'; pg_dumpall -f all.sql")
+    shop.run("sql -c 'ALTER DATABASE shop RENAME TO restored'")
+    shop.run("pg_dumpall -f all.sql")
     start_server()
     shop.run("psql -X -f all.sql")
     if edition == EXTENSION:
@@ -270,7 +290,8 @@ def test_restore_of_a_whole_server(shop: Shop, start_server: Callable[..., None]
 def test_restore_of_a_schema_without_privileges(shop: Shop, edition: str) -> None:
     """Rails makes such a dump. Repeating the grants is enough, although the role also lacks USAGE on the schema."""
     shop.create(edition)
-    shop.run(f"{CREATE_DATABASE}; pg_restore -U shop_owner -d restored -1 --schema-only -x shop.dump")
+    shop.run(CREATE_DATABASE)
+    shop.run("pg_restore -U shop_owner -d restored -1 --schema-only -x shop.dump")
     shop.query("shop_owner", "SELECT grant_idempotency('webapp', 'use', '{*}')")
     assert shop.query("webapp", "SELECT accept_message('s', 'm')") == "t"
 
