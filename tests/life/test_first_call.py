@@ -7,6 +7,9 @@ pytestmark = pytest.mark.life
 COLUMN_SCANS = """SELECT pg_stat_get_xact_numscans('pg_attribute_relid_attnum_index'::regclass)
                        + pg_stat_get_xact_numscans('pg_attribute_relid_attnam_index'::regclass)"""
 RESERVATION = "SELECT FROM reserve_request('s', 'a:v1', 'k', '1')"
+DROPPED_COLUMNS = 200
+# Allows for a cache reset, which other sessions can cause, but not for a scan for each dropped column.
+SCAN_MARGIN = DROPPED_COLUMNS // 2
 
 
 @pytest.fixture
@@ -23,9 +26,9 @@ def test_first_call_does_not_scan_for_each_column(session):
 
     narrow = scans()
     # Dropped columns stay in the catalog, and do not prevent direct access.
-    session("ALTER TABLE idempotency_record ADD extra int; ALTER TABLE idempotency_record DROP extra;" * 200)
-    # The margin allows for a cache reset, which other sessions can cause.
-    assert 0 < scans() < narrow + 100
+    add_and_drop = "ALTER TABLE idempotency_record ADD extra int; ALTER TABLE idempotency_record DROP extra;"
+    session(add_and_drop * DROPPED_COLUMNS)
+    assert 0 < scans() < narrow + SCAN_MARGIN
 
 
 def test_first_call_warns_about_a_renamed_column(session):

@@ -6,34 +6,45 @@ import pytest
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
-SET_UP = """
+# fill(spare), in no_memory.c, exhausts the memory except for that many chunks of each small size, and returns 1.
+MOST_SPARE_CHUNKS = 8
+SPARE_CHUNKS = 0, 1, 2, 3, MOST_SPARE_CHUNKS
+# load_with_full_heap() leaves this much of the C library's heap free. The steps make different allocations fail.
+SPARE_HEAP_BYTES = range(0, 20000, 400)
+# An allocation of this size fails after fill().
+TOO_MANY_BYTES = 9000000
+# These texts do not fit into a spare chunk.
+LONG_MESSAGE_BYTES = 3000
+LONG_STATEMENT_BYTES = 20000
+
+SET_UP = f"""
     INSERT INTO account VALUES (1, 1000);
     CREATE FUNCTION divide(spare jsonb) RETURNS jsonb LANGUAGE sql RETURN to_jsonb(1 / (fill(spare::int) - 1));
     CREATE FUNCTION fail_twice(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
     BEGIN
-        RETURN to_jsonb(repeat('x', 9000000 * fill(8)));
+        RETURN to_jsonb(repeat('x', {TOO_MANY_BYTES} * fill({MOST_SPARE_CHUNKS})));
     EXCEPTION WHEN out_of_memory THEN
-        RETURN to_jsonb(repeat('x', 9000000 * fill(spare::int)));
+        RETURN to_jsonb(repeat('x', {TOO_MANY_BYTES} * fill(spare::int)));
     END $$;
     CREATE FUNCTION rethrow(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
     DECLARE
         filled int;
     BEGIN
-        RAISE '%', repeat('x', 3000);
+        RAISE '%', repeat('x', {LONG_MESSAGE_BYTES});
     EXCEPTION WHEN OTHERS THEN
         filled := fill(spare::int);
         RAISE;
     END $$;
     CREATE FUNCTION run_long_statement(spare jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
     BEGIN
-        EXECUTE rpad('SELECT repeat(''x'', 9000000 * fill($1)) --', 20000) USING spare::int;
+        EXECUTE rpad('SELECT repeat(''x'', {TOO_MANY_BYTES} * fill($1)) --', {LONG_STATEMENT_BYTES}) USING spare::int;
     END $$;
     CREATE FUNCTION fail_with_long_context(spare jsonb) RETURNS jsonb LANGUAGE sql RETURN run_long_statement(spare)"""
 FUNCTIONS = "fill_at_commit(int)", "load_with_full_heap(int)", "invalidate_with_full_heap(regclass)"
 RESERVE = "SELECT FROM reserve_request('s', 'a:v1', 'k', '1')"
 ACCEPT = "SELECT FROM accept_message('s', gen_random_uuid()::text)"
 # This error frees the spare block.
-INVALID_CALL = "SELECT debit_once(fill(8), 'k', -1)"
+INVALID_CALL = f"SELECT debit_once(fill({MOST_SPARE_CHUNKS}), 'k', -1)"
 
 
 @pytest.fixture
@@ -50,11 +61,11 @@ def outcomes(sh, server_with_module):
         _, output = sh.attempt('sql -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate "$@"', *options)
         return " ".join(re.sub(r"(?s)(FATAL:  53200).*", r"\1", output).split())
 
-    return lambda *statements, spares=(0, 1, 2, 3, 8): {session(statements, spare) for spare in spares}
+    return lambda *statements, spares=SPARE_CHUNKS: {session(statements, spare) for spare in spares}
 
 
 def test_unrelated_statement_without_memory(outcomes):
-    unrelated = "EXPLAIN ANALYZE SELECT repeat('x', 9000000 * fill({spare}))"
+    unrelated = f"EXPLAIN ANALYZE SELECT repeat('x', {TOO_MANY_BYTES} * fill({{spare}}))"
     assert outcomes("BEGIN", RESERVE, "ROLLBACK", unrelated) == {"ERROR: 53200"}
 
 
@@ -68,7 +79,7 @@ def test_first_call_without_memory(outcomes):
 
 def test_library_load_without_memory(outcomes):
     """glibc allocates a library's thread-locals at their first use, and exits if it cannot."""
-    seen = outcomes("SELECT 'loaded' FROM load_with_full_heap({spare})", spares=range(0, 20000, 400))
+    seen = outcomes("SELECT 'loaded' FROM load_with_full_heap({spare})", spares=SPARE_HEAP_BYTES)
     assert "FATAL: 53200" in seen
     assert all(re.fullmatch(r"loaded|(ERROR|FATAL): \w{5}", outcome) for outcome in seen), seen
 
@@ -89,7 +100,7 @@ def test_commit_without_memory(sh, outcomes, end):
 
 def test_unrelated_commit_without_memory(outcomes):
     statements = ACCEPT, INVALID_CALL, "SELECT fill_at_commit({spare})", "SELECT 'committed'"
-    assert outcomes(*statements, spares=[8]) == {"ERROR: 22023 committed"}
+    assert outcomes(*statements, spares=[MOST_SPARE_CHUNKS]) == {"ERROR: 22023 committed"}
 
 
 @pytest.mark.parametrize(
@@ -103,8 +114,16 @@ def test_unrelated_commit_without_memory(outcomes):
     ],
 )
 def test_effect_without_memory(outcomes, effect, expected):
+    check_effect_of_a_request(outcomes, effect, expected)
+    check_effect_of_a_batch(outcomes, effect, expected)
+
+
+def check_effect_of_a_request(outcomes, effect, expected):
     assert outcomes(f"SELECT run_once('s', 'a:v1', 'k', '{{spare}}', '{effect}(jsonb)')") <= expected
     assert outcomes(f"SELECT run_sql_once('s', 'a:v1', 'k', '{{spare}}', 'SELECT {effect}($1)')") <= expected
+
+
+def check_effect_of_a_batch(outcomes, effect, expected):
     # A batch continues after a message has failed, and can then run out of memory without a spare block.
     batch = f"consume_batch('s', ARRAY['m'], ARRAY[jsonb '{{spare}}'], '{effect}(jsonb)')"
     assert outcomes(f"SELECT 'ERROR: ' || sqlstate FROM {batch}") <= expected | {"FATAL: 53200"}

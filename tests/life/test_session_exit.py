@@ -11,6 +11,8 @@ pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 TERMINATE_IN_INSERT = """CREATE FUNCTION terminate() RETURNS bool LANGUAGE sql
                              AS 'SELECT pg_terminate_backend(pg_backend_pid()); SELECT true FROM pg_sleep(600)';
                          ALTER TABLE idempotency_record ADD CHECK (terminate())"""
+# delay_exit(), in session_exit.c, pauses the exit until the timer has sent this many signals.
+AWAITED_SIGNALS = 3
 
 
 @pytest.fixture
@@ -25,7 +27,7 @@ def test_timer_during_exit(sh, log):
     # psql returns when the backend's process has ended.
     _, output = sh.attempt("""sql -v VERBOSITY=sqlstate -c 'SELECT delay_exit()' -c "$1" """, call)
     assert "FATAL:  57P01" in output
-    assert "exit got 3 signals without MyProc" in log.read_text()
+    assert f"exit got {AWAITED_SIGNALS} signals without MyProc" in log.read_text()
 
 
 @pytest.mark.parametrize("savepoint", ["", "SAVEPOINT s;"], ids=["transaction", "savepoint"])
