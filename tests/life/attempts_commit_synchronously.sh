@@ -5,6 +5,7 @@
 . tests/harness/wal_writer.sh
 [[ -x $CLUSTER_BIN/pg_receivewal && -x $CLUSTER_BIN/pg_waldump ]] || skip 'this server lacks pg_receivewal or pg_waldump'
 LEVELS=(off local remote_write on remote_apply)
+ACTIONS=({begin,begin_again,checkpoint,complete,abandon}_payment {begin,complete}_mail)
 # statement ACTION KEY: prints a call that changes the key. Unlike pay:v1, mail:v1 writes no history of its attempts.
 statement() {
     local pay="'s', 'pay:v1', '$2'" mail="'s', 'mail:v1', '$2'" token="md5('$2')::uuid"
@@ -39,41 +40,52 @@ BEGIN; $2; SELECT pg_current_wal_insert_lsn() AS lsn \\gset
 COMMIT; SELECT pg_current_wal_flush_lsn() > :'lsn';
 SQL
 }
-for level in "${LEVELS[@]}"; do
-    for action in {begin,begin_again,checkpoint,complete,abandon}_payment {begin,complete}_mail; do
-        check "$level: $action is flushed at commit" t "$(is_flushed "$level" "$(statement "$action" "$level")")"
+check_commits_are_flushed() {
+    for level in "${LEVELS[@]}"; do
+        for action in "${ACTIONS[@]}"; do
+            check "$level: $action is flushed at commit" t \
+                "$(is_flushed "$level" "$(statement "$action" "$level")")"
+        done
     done
-done
-"$CLUSTER_BIN/pg_waldump" --path "$CLUSTER/data/pg_wal" --rmgr Transaction --start "$start_lsn" --end "$(flush_lsn)" >"$WORK/wal"
-check 'the WAL has the commits of 7 actions at 5 levels' 35 "$(matching -c COMMIT "$WORK/wal")"
-check 'no commit has the flag that makes standbys fsync' '' "$(matching 'COMMIT.*; sync' "$WORK/wal")"
+    "$CLUSTER_BIN/pg_waldump" --path "$CLUSTER/data/pg_wal" --rmgr Transaction \
+        --start "$start_lsn" --end "$(flush_lsn)" >"$WORK/wal"
+    check "the WAL has the commits of ${#ACTIONS[@]} actions at ${#LEVELS[@]} levels" \
+        $((${#ACTIONS[@]} * ${#LEVELS[@]})) "$(matching -c COMMIT "$WORK/wal")"
+    check 'no commit has the flag that makes standbys fsync' '' "$(matching 'COMMIT.*; sync' "$WORK/wal")"
+}
 
 # The server crashes after three more attempts have begun, followed by an ordinary transaction.
-run <<SQL
+check_records_survive_a_crash() {
+    run <<SQL
 SET synchronous_commit = off;
 BEGIN; $(statement begin_payment prepared); PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p';
 $(statement begin_payment last);
 $(statement begin_mail last);
 INSERT INTO ordinary VALUES (1);
 SQL
-kill -KILL "$wal_writer"
-restart_server immediate
-check 'the crash loses the ordinary transaction' 0 "$(run -c 'SELECT count(*) FROM ordinary')"
-check 'every record survives the crash' 'abandoned=5 completed=10 pending=3' \
-    "$(run -c "SELECT state || '=' || count(*) FROM idempotency_record GROUP BY state ORDER BY 1" | xargs)"
+    kill -KILL "$wal_writer"
+    restart_server immediate
+    check 'the crash loses the ordinary transaction' 0 "$(run -c 'SELECT count(*) FROM ordinary')"
+    # Each level has abandoned one key, and completed a payment and a mail.
+    check 'every record survives the crash' "abandoned=${#LEVELS[@]} completed=$((2 * ${#LEVELS[@]})) pending=3" \
+        "$(run -c "SELECT state || '=' || count(*) FROM idempotency_record GROUP BY state ORDER BY 1" | xargs)"
+}
 
 # pg_receivewal acts as a synchronous standby. It confirms writes, but flushes only at the end of a segment.
-mkdir "$WORK/standby"
-run -c 'SELECT FROM pg_switch_wal()' -c CHECKPOINT -c "SELECT FROM pg_create_physical_replication_slot('standby', true)"
-"$CLUSTER_BIN/pg_receivewal" --directory "$WORK/standby" --slot standby --status-interval 1 --no-loop &
-on_exit wait $!
-on_exit kill $!
-run -c "ALTER SYSTEM SET synchronous_standby_names = '*'" -c 'SELECT FROM pg_reload_conf()'
-wait_for sync run -c 'SELECT sync_state FROM pg_stat_replication'
-# The checkpointer tells the sessions that a standby is required, and reloads the configuration before a checkpoint.
-run -c CHECKPOINT
-check 'an ordinary transaction commits at remote_write' 1 \
-    "$(run -c 'SET synchronous_commit = remote_write' -c 'INSERT INTO ordinary VALUES (1) RETURNING n')"
+start_synchronous_standby() {
+    mkdir "$WORK/standby"
+    run -c 'SELECT FROM pg_switch_wal()' -c CHECKPOINT \
+        -c "SELECT FROM pg_create_physical_replication_slot('standby', true)"
+    "$CLUSTER_BIN/pg_receivewal" --directory "$WORK/standby" --slot standby --status-interval 1 --no-loop &
+    on_exit wait $!
+    on_exit kill $!
+    run -c "ALTER SYSTEM SET synchronous_standby_names = '*'" -c 'SELECT FROM pg_reload_conf()'
+    wait_for sync run -c 'SELECT sync_state FROM pg_stat_replication'
+    # The checkpointer tells the sessions that a standby is required, and reloads the configuration before a checkpoint.
+    run -c CHECKPOINT
+    check 'an ordinary transaction commits at remote_write' 1 \
+        "$(run -c 'SET synchronous_commit = remote_write' -c 'INSERT INTO ordinary VALUES (1) RETURNING n')"
+}
 
 check_waits() { # LEVEL SUBJECT STATEMENTS
     local waiting="pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'"
@@ -85,15 +97,22 @@ check_waits() { # LEVEL SUBJECT STATEMENTS
     wait $!
     check_match "$1: $2 waits for the standby's flush" 'canceling wait for synchronous replication' "$(<"$WORK/session")"
 }
-for level in "${LEVELS[@]}"; do
-    for action in {begin,abandon}_payment {begin,complete}_mail; do
-        check_waits "$level" "$action" "$(statement "$action" "standby $level")"
+check_commits_wait_for_the_standby() {
+    for level in "${LEVELS[@]}"; do
+        for action in {begin,abandon}_payment {begin,complete}_mail; do
+            check_waits "$level" "$action" "$(statement "$action" "standby $level")"
+        done
+        # The SQL edition raises the setting during the call, so a later SET lowers it again.
+        if [ "$EDITION" = extension ]; then
+            check_waits "$level" 'a completion followed by SET LOCAL' \
+                "BEGIN; $(statement complete_payment "standby $level"); SET LOCAL synchronous_commit = $level; COMMIT"
+        fi
+        check_waits "$level" 'PREPARE TRANSACTION' \
+            "BEGIN; $(statement begin_payment "prepared $level"); PREPARE TRANSACTION '$level'"
     done
-    # The SQL edition raises the setting during the call, so a later SET lowers it again.
-    if [ "$EDITION" = extension ]; then
-        check_waits "$level" 'a completion followed by SET LOCAL' \
-            "BEGIN; $(statement complete_payment "standby $level"); SET LOCAL synchronous_commit = $level; COMMIT"
-    fi
-    check_waits "$level" 'PREPARE TRANSACTION' \
-        "BEGIN; $(statement begin_payment "prepared $level"); PREPARE TRANSACTION '$level'"
-done
+}
+
+check_commits_are_flushed
+check_records_survive_a_crash
+start_synchronous_standby
+check_commits_wait_for_the_standby

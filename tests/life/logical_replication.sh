@@ -5,10 +5,16 @@
 . tests/harness/scenario.sh
 . tests/harness/session.sh
 . tests/harness/logical.sh
+ACCOUNTS=10
+BALANCE=1000000
+DEBIT_BEFORE_SUBSCRIPTION=10
+COLLIDING_KEYS=60
+
 # Both databases are on one server. The publisher is created last, so it is the default.
 for database in subscriber publisher; do
     new_database $database
-    run -c 'CREATE EXTENSION idempotency' -c 'INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 10) AS n'
+    run -c 'CREATE EXTENSION idempotency' \
+        -c "INSERT INTO account SELECT n, $BALANCE FROM generate_series(1, $ACCOUNTS) AS n"
 done
 # replicate NAME TABLES OPTION: creates the slot separately, because CREATE SUBSCRIPTION would hang on its own server.
 replicate() {
@@ -32,20 +38,26 @@ differing_rows() {
 }
 
 # One debit precedes the subscription, so the subscriber starts with its balance but without its record.
-run -c "SELECT FROM debit_once(1, 'before', 10)"
-run -d subscriber -c 'UPDATE account SET balance = balance - 10 WHERE account_id = 1'
-replicate records 'account, request_result, processed_message, idempotency_record, accepted_message' 'copy_data = false'
+subscribe_to_records() {
+    run -c "SELECT FROM debit_once(1, 'before', $DEBIT_BEFORE_SUBSCRIPTION)"
+    run -d subscriber -c "UPDATE account SET balance = balance - $DEBIT_BEFORE_SUBSCRIPTION WHERE account_id = 1"
+    replicate records 'account, request_result, processed_message, idempotency_record, accepted_message' \
+        'copy_data = false'
+}
 
-sql >/dev/null <<'SQL'
+check_each_kind_of_call() {
+    sql >/dev/null <<'SQL'
 SELECT debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 2, 5, '{"a": 1}');
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '{"n": 1}', 'SELECT 7');
 SELECT verdict FROM accept_messages('s', '{m,n}', '{1,NULL}');
 SQL
-check 'a call on a published table uses direct access' direct \
-    "$(run -c "SELECT FROM debit_once(1, 'k2', 1)" -c 'SELECT idempotency_last_table_access()')"
-check 'debits, messages and a request are replicated' '' "$(differing_rows)"
+    check 'a call on a published table uses direct access' direct \
+        "$(run -c "SELECT FROM debit_once(1, 'k2', 1)" -c 'SELECT idempotency_last_table_access()')"
+    check 'debits, messages and a request are replicated' '' "$(differing_rows)"
+}
 
-sql >/dev/null <<'SQL'
+check_rollbacks_and_a_large_message() {
+    sql >/dev/null <<'SQL'
 BEGIN;
 SELECT debit_once(1, 'back', 100);
 ROLLBACK;
@@ -59,47 +71,52 @@ SELECT debit_once(1, 's3', 1), consume_once('s', md5('s3')::uuid, 2, 5, to_jsonb
 COMMIT;
 SELECT debit_once(1, 's1', 1);
 SQL
-check 'a large message is replicated, and rolled-back calls are not' '' "$(differing_rows)"
+    check 'a large message is replicated, and rolled-back calls are not' '' "$(differing_rows)"
+}
 
-# Concurrent sessions send colliding keys.
-cat >"$WORK/calls" <<'SQL'
-\set account random(1, 10)
-\set n random(1, 60)
+check_colliding_keys() {
+    cat >"$WORK/calls" <<SQL
+\\set account random(1, $ACCOUNTS)
+\\set n random(1, $COLLIDING_KEYS)
 SELECT debit_once(:account, 'load ' || :n, 1);
-SELECT consume_once('load', md5(:n::text)::uuid, :n % 10 + 1, 2);
+SELECT consume_once('load', md5(:n::text)::uuid, :n % $ACCOUNTS + 1, 2);
 SELECT state FROM run_sql_once('load', 'test:v1', 'k' || :n, '1', 'SELECT 7');
 SELECT accept_message('load', 'm-' || :n, '1');
 SQL
-"$CLIENT_BIN/pgbench" -n -c 8 -j 2 -t 100 -f "$WORK/calls" >/dev/null
-check 'calls with colliding keys are replicated' '' "$(differing_rows)"
-check "the subscriber's balances plus debits minus credits equal its initial total" $((10000000 - 10)) \
-    "$(run -d subscriber -c "SELECT sum(balance) + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
-        - (SELECT sum(amount) FROM processed_message) FROM account")"
+    "$CLIENT_BIN/pgbench" -n -c 8 -j 2 -t 100 -f "$WORK/calls" >/dev/null
+    check 'calls with colliding keys are replicated' '' "$(differing_rows)"
+    check "the subscriber's balances plus debits minus credits equal its initial total" \
+        $((ACCOUNTS * BALANCE - DEBIT_BEFORE_SUBSCRIPTION)) \
+        "$(run -d subscriber -c "SELECT sum(balance) + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
+            - (SELECT sum(amount) FROM processed_message) FROM account")"
+}
 
-run -c 'ALTER TABLE account REPLICA IDENTITY FULL' -c "SELECT FROM debit_once(1, 'full', 1)"
-check 'a debit is replicated with REPLICA IDENTITY FULL' '' "$(differing_rows)"
+check_replica_identities() {
+    run -c 'ALTER TABLE account REPLICA IDENTITY FULL' -c "SELECT FROM debit_once(1, 'full', 1)"
+    check 'a debit is replicated with REPLICA IDENTITY FULL' '' "$(differing_rows)"
 
-for access in auto spi; do
-    debit="SET idempotency.table_access = $access; SELECT FROM debit_once(1, 'nothing $access', 1)"
-    run -c 'ALTER TABLE account REPLICA IDENTITY NOTHING'
-    check "$access: a debit is rejected without a replica identity" \
-        'ERROR:  cannot update table "account" because it does not have a replica identity and publishes updates' \
-        "$(fails run -c "$debit" | matching ERROR)"
-    run -c 'ALTER TABLE account REPLICA IDENTITY DEFAULT'
-    run -c "$debit"
-done
-check 'debits retried with a replica identity are replicated' '' "$(differing_rows)"
+    for access in auto spi; do
+        debit="SET idempotency.table_access = $access; SELECT FROM debit_once(1, 'nothing $access', 1)"
+        run -c 'ALTER TABLE account REPLICA IDENTITY NOTHING'
+        check "$access: a debit is rejected without a replica identity" \
+            'ERROR:  cannot update table "account" because it does not have a replica identity and publishes updates' \
+            "$(fails run -c "$debit" | matching ERROR)"
+        run -c 'ALTER TABLE account REPLICA IDENTITY DEFAULT'
+        run -c "$debit"
+    done
+    check 'debits retried with a replica identity are replicated' '' "$(differing_rows)"
+}
 
-# Grants and contracts. Privileges are not replicated, so grant on the subscriber too, and then delete its grant rows so
-# that they must arrive by replication.
-run -c 'CREATE ROLE app LOGIN' -c "SELECT FROM define_operation('test:v1', max_key_bytes => 5)"
-for database in publisher subscriber; do
-    run -d $database -c "SELECT FROM grant_idempotency('app', 'use', scopes => '{*}')"
-done
-run -d subscriber -c 'DELETE FROM idempotency_grant'
+# Privileges are not replicated, so this grants on the subscriber too. It then deletes the grant rows there, so that
+# they must arrive by replication.
+create_grant_and_contract() {
+    run -c 'CREATE ROLE app LOGIN' -c "SELECT FROM define_operation('test:v1', max_key_bytes => 5)"
+    for database in publisher subscriber; do
+        run -d $database -c "SELECT FROM grant_idempotency('app', 'use', scopes => '{*}')"
+    done
+    run -d subscriber -c 'DELETE FROM idempotency_grant'
+}
 
-# One session stays open on the subscriber. It continues after errors, which the checks compare.
-open_session -U app -d subscriber -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate
 NO_PRIVILEGE='ERROR:  42501' KEY_TOO_LONG='ERROR:  22023'
 # call_in_session KEY: makes a call in the scope 's', and prints its state or error.
 call_in_session() { in_session "SELECT state FROM run_sql_once('s', 'test:v1', '$1', '1', 'SELECT 7')"; }
@@ -107,31 +124,59 @@ publish() { # STATEMENT
     sql -c "$1" >/dev/null
     wait_for_subscription settings
 }
-check 'a call without a grant is rejected' "$NO_PRIVILEGE" "$(call_in_session k11)"
-replicate settings 'idempotency_grant, operation_contract' 'copy_data = true'
-# Waits until both tables are ready ('r').
-wait_for 2 run -d subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r JOIN pg_subscription AS s ON s.oid = r.srsubid
-    WHERE s.subname = 'settings' AND r.srsubstate = 'r'"
-check 'a grant from the initial copy allows a call' completed "$(call_in_session k12)"
-check 'a contract from the initial copy limits keys to 5 bytes' "$KEY_TOO_LONG" "$(call_in_session '7 bytes')"
-publish "SELECT alter_operation('test:v1', max_key_bytes => 7)"
-check 'an altered contract allows a longer key' completed "$(call_in_session '7 bytes')"
 
-publish "SELECT revoke_idempotency('app')"
-check 'a call is rejected after the grant is revoked' "$NO_PRIVILEGE" "$(call_in_session k13)"
-publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
-check 'a new grant allows a call' completed "$(call_in_session k14)"
-publish "SELECT grant_idempotency('app', 'use', scopes => '{t}')"
-check 'a call is rejected after the grant moves to another scope' "$NO_PRIVILEGE" "$(call_in_session k15)"
-publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
-check 'a call succeeds after the grant returns to its scope' completed "$(call_in_session k16)"
+check_initial_copy_of_grant_and_contract() {
+    check 'a call without a grant is rejected' "$NO_PRIVILEGE" "$(call_in_session k11)"
+    replicate settings 'idempotency_grant, operation_contract' 'copy_data = true'
+    # Waits until both tables are ready ('r').
+    wait_for 2 run -d subscriber -c "SELECT count(*) FROM pg_subscription_rel AS r
+        JOIN pg_subscription AS s ON s.oid = r.srsubid WHERE s.subname = 'settings' AND r.srsubstate = 'r'"
+    check 'a grant from the initial copy allows a call' completed "$(call_in_session k12)"
+    check 'a contract from the initial copy limits keys to 5 bytes' "$KEY_TOO_LONG" "$(call_in_session '7 bytes')"
+}
 
-publish "SELECT drop_operation('test:v1')"
-check 'a dropped contract no longer limits keys' completed "$(call_in_session 'first long key')"
-publish "SELECT define_operation('test:v1', max_key_bytes => 5)"
-check 'a new contract limits keys' "$KEY_TOO_LONG" "$(call_in_session 'second long key')"
-publish 'TRUNCATE operation_contract'
-check 'a long key is accepted after the contracts are truncated' completed "$(call_in_session 'second long key')"
-publish 'TRUNCATE idempotency_grant'
-check 'a call is rejected after the grants are truncated' "$NO_PRIVILEGE" "$(call_in_session k17)"
+check_altered_contract() {
+    publish "SELECT alter_operation('test:v1', max_key_bytes => 7)"
+    check 'an altered contract allows a longer key' completed "$(call_in_session '7 bytes')"
+}
+
+check_changed_grants() {
+    publish "SELECT revoke_idempotency('app')"
+    check 'a call is rejected after the grant is revoked' "$NO_PRIVILEGE" "$(call_in_session k13)"
+    publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
+    check 'a new grant allows a call' completed "$(call_in_session k14)"
+    publish "SELECT grant_idempotency('app', 'use', scopes => '{t}')"
+    check 'a call is rejected after the grant moves to another scope' "$NO_PRIVILEGE" "$(call_in_session k15)"
+    publish "SELECT grant_idempotency('app', 'use', scopes => '{s}')"
+    check 'a call succeeds after the grant returns to its scope' completed "$(call_in_session k16)"
+}
+
+check_dropped_and_new_contract() {
+    publish "SELECT drop_operation('test:v1')"
+    check 'a dropped contract no longer limits keys' completed "$(call_in_session 'first long key')"
+    publish "SELECT define_operation('test:v1', max_key_bytes => 5)"
+    check 'a new contract limits keys' "$KEY_TOO_LONG" "$(call_in_session 'second long key')"
+}
+
+check_truncated_contracts_and_grants() {
+    publish 'TRUNCATE operation_contract'
+    check 'a long key is accepted after the contracts are truncated' completed "$(call_in_session 'second long key')"
+    publish 'TRUNCATE idempotency_grant'
+    check 'a call is rejected after the grants are truncated' "$NO_PRIVILEGE" "$(call_in_session k17)"
+}
+
+subscribe_to_records
+check_each_kind_of_call
+check_rollbacks_and_a_large_message
+check_colliding_keys
+check_replica_identities
+
+create_grant_and_contract
+# One session stays open on the subscriber. It continues after errors, which the checks compare.
+open_session -U app -d subscriber -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate
+check_initial_copy_of_grant_and_contract
+check_altered_contract
+check_changed_grants
+check_dropped_and_new_contract
+check_truncated_contracts_and_grants
 close_session

@@ -16,7 +16,7 @@ BEGIN
     EXECUTE format('COPY (SELECT WHERE false) TO PROGRAM %L', format('prlimit --pid %s --as=%s', pg_backend_pid(),
         1024 * (substring(pg_read_file('/proc/self/status') FROM 'VmSize:\s*(\d+)')::bigint + 1024 * megabytes)));
 END $$;
--- Each body is about 3 MB.
+-- The size of each body is about BODY_MB, below.
 CREATE TABLE body (shape text, value jsonb);
 INSERT INTO body SELECT 'array', jsonb_agg(0) FROM generate_series(1, 250000);
 INSERT INTO body SELECT 'object', jsonb_object_agg(n, true) FROM generate_series(1, 220000) AS n;
@@ -48,55 +48,89 @@ INVALID_PARAMETER='ERROR:  22023'
 INVALID_INTEGER='ERROR:  22P02'
 OUT_OF_MEMORY='ERROR:  53200'
 
-# The 15 MB limit allows for the 3 MB argument plus four times its size.
-for access in spi auto; do
-    sql -c 'TRUNCATE idempotency_record' -c "ALTER DATABASE memory SET idempotency.table_access = $access"
-    for shape in array object; do
-        for operation in plain:v1 ignored:v1 redacted:v1; do
-            # plain:v1 ignores no path, so its retry must be identical.
-            if [ $operation = plain:v1 ]; then retry=first; else retry=retry; fi
-            scenario="$access, $operation, $shape"
-            check "$scenario: the first call runs" f "$(within_mb 15 "SELECT send('$operation', '$shape', 'first')")"
-            check "$scenario: a retry is replayed" t "$(within_mb 15 "SELECT send('$operation', '$shape', '$retry')")"
-            check "$scenario: a different request is rejected" "$INVALID_PARAMETER" \
-                "$(within_mb 15 "SELECT send('$operation', '$shape', 'other')")"
+BODY_MB=3
+# Allows for the argument plus four times its size.
+ENOUGH_MB=$((BODY_MB + 4 * BODY_MB))
+# Allows for the argument, but not for a copy.
+NO_COPY_MB=5
+# Each of these limits makes a different allocation fail.
+SMALL_LIMITS_MB=(1 4 7)
+LONG_TEXT_LIMITS_MB=(6 12 18 24 30 36 42 48)
+LONG_COMMAND_BYTES=1500000
+LONG_ERROR_BYTES=6000000
+# The extension's own limits.
+MAX_BATCH=10000
+MAX_SCOPE_BYTES=255
+
+OVERSIZED_BATCH=$((40 * MAX_BATCH))
+
+check_large_bodies() {
+    for access in spi auto; do
+        sql -c 'TRUNCATE idempotency_record' -c "ALTER DATABASE memory SET idempotency.table_access = $access"
+        for shape in array object; do
+            for operation in plain:v1 ignored:v1 redacted:v1; do
+                # plain:v1 ignores no path, so its retry must be identical.
+                if [ $operation = plain:v1 ]; then retry=first; else retry=retry; fi
+                scenario="$access, $operation, $shape"
+                check "$scenario: the first call runs" f \
+                    "$(within_mb "$ENOUGH_MB" "SELECT send('$operation', '$shape', 'first')")"
+                check "$scenario: a retry is replayed" t \
+                    "$(within_mb "$ENOUGH_MB" "SELECT send('$operation', '$shape', '$retry')")"
+                check "$scenario: a different request is rejected" "$INVALID_PARAMETER" \
+                    "$(within_mb "$ENOUGH_MB" "SELECT send('$operation', '$shape', 'other')")"
+            done
         done
     done
-done
+}
 
 # Two operations get a size limit after they have stored a request: a large one for ignored:v1, and {} for small:v1.
-sql >/dev/null <<'SQL'
+check_lowered_size_limits() {
+    sql >/dev/null <<'SQL'
 SELECT alter_operation('ignored:v1', max_request_bytes => 100);
 SELECT run_sql_once('s', 'small:v1', 'array', '{}', 'SELECT 1'), define_operation('small:v1', max_request_bytes => 100);
 SQL
-check 'a request stored under a higher limit is replayed' t "$(within_mb 15 "SELECT send('ignored:v1', 'array', 'retry')")"
-check 'an oversized retry is rejected without being copied' "$INVALID_PARAMETER" \
-    "$(within_mb 5 "SELECT send('small:v1', 'array', 'first')")"
+    check 'a request stored under a higher limit is replayed' t \
+        "$(within_mb "$ENOUGH_MB" "SELECT send('ignored:v1', 'array', 'retry')")"
+    check 'an oversized retry is rejected without being copied' "$INVALID_PARAMETER" \
+        "$(within_mb "$NO_COPY_MB" "SELECT send('small:v1', 'array', 'first')")"
+}
 
-# Each limit makes a different allocation fail.
-for mb in 1 4 7; do
-    check "$mb MB: hashing a large request runs out of memory" "$OUT_OF_MEMORY" \
-        "$(within_mb $mb "SELECT send('redacted:v1', 'object', 'retry')")"
-    check_match "$mb MB: a batch succeeds or runs out of memory" "^(10000|$OUT_OF_MEMORY)$" \
-        "$(within_mb $mb "SELECT count(*) FROM accept_messages('s$mb', ARRAY(SELECT generate_series(1, 10000)::text))")"
-    check_match "$mb MB: an oversized batch is rejected or runs out of memory" "^($INVALID_PARAMETER|$OUT_OF_MEMORY)$" \
-        "$(within_mb $mb "SELECT accept_messages('s', array_fill(NULL::text, '{400000}'))")"
-    check "$mb MB: a million open reservations run out of memory" "$OUT_OF_MEMORY" \
-        "$(within_mb $mb "SELECT count(reserve_request(repeat('s', 255), 'plain:v1', n::text, '1'))
-            FROM (SELECT generate_series(1, 1000000)) AS g (n)")"
-    for operation in plain:v1 refusals:v1; do
-        check "$mb MB, $operation: an effect that exhausts memory fails the call" "$OUT_OF_MEMORY" \
-            "$(within_mb $mb "SELECT run_once('s', '$operation', 'k', '1', 'exhaust(jsonb)')")"
+check_failing_allocations() {
+    for mb in "${SMALL_LIMITS_MB[@]}"; do
+        check "$mb MB: hashing a large request runs out of memory" "$OUT_OF_MEMORY" \
+            "$(within_mb "$mb" "SELECT send('redacted:v1', 'object', 'retry')")"
+        check_match "$mb MB: a batch succeeds or runs out of memory" "^($MAX_BATCH|$OUT_OF_MEMORY)$" \
+            "$(within_mb "$mb" "SELECT count(*)
+                FROM accept_messages('s$mb', ARRAY(SELECT generate_series(1, $MAX_BATCH)::text))")"
+        check_match "$mb MB: an oversized batch is rejected or runs out of memory" \
+            "^($INVALID_PARAMETER|$OUT_OF_MEMORY)$" \
+            "$(within_mb "$mb" "SELECT accept_messages('s', array_fill(NULL::text, '{$OVERSIZED_BATCH}'))")"
+        check "$mb MB: a million open reservations run out of memory" "$OUT_OF_MEMORY" \
+            "$(within_mb "$mb" "SELECT count(reserve_request(repeat('s', $MAX_SCOPE_BYTES),
+                'plain:v1', n::text, '1')) FROM (SELECT generate_series(1, 1000000)) AS g (n)")"
+        for operation in plain:v1 refusals:v1; do
+            check "$mb MB, $operation: an effect that exhausts memory fails the call" "$OUT_OF_MEMORY" \
+                "$(within_mb "$mb" "SELECT run_once('s', '$operation', 'k', '1', 'exhaust(jsonb)')")"
+        done
     done
-done
-for mb in 6 12 18 24 30 36 42 48; do
-    check_match "$mb MB: a long command succeeds or runs out of memory" "^(completed|$OUT_OF_MEMORY)$" \
-        "$(within_mb $mb "SELECT state FROM run_sql_once('s', 'plain:v1', 'command $mb', '1', rpad('SELECT 1 --', 1500000))")"
-    # pgrx copies error messages with allocations that cannot fail gracefully, so the session may end.
-    check_match "$mb MB: a long error is reported or runs out of memory" "^($INVALID_INTEGER|$OUT_OF_MEMORY|FATAL:  53200.*)$" \
-        "$(within_mb $mb "SET log_min_messages = panic;
-            SELECT run_sql_once('s', 'plain:v1', 'k', '6000000', 'SELECT repeat(''x'', \$1::int)::int')")"
-done
+}
 
+check_long_commands_and_errors() {
+    for mb in "${LONG_TEXT_LIMITS_MB[@]}"; do
+        check_match "$mb MB: a long command succeeds or runs out of memory" "^(completed|$OUT_OF_MEMORY)$" \
+            "$(within_mb "$mb" "SELECT state
+                FROM run_sql_once('s', 'plain:v1', 'command $mb', '1', rpad('SELECT 1 --', $LONG_COMMAND_BYTES))")"
+        # pgrx copies error messages with allocations that cannot fail gracefully, so the session may end.
+        check_match "$mb MB: a long error is reported or runs out of memory" \
+            "^($INVALID_INTEGER|$OUT_OF_MEMORY|FATAL:  53200.*)$" \
+            "$(within_mb "$mb" "SET log_min_messages = panic;
+                SELECT run_sql_once('s', 'plain:v1', 'k', '$LONG_ERROR_BYTES', 'SELECT repeat(''x'', \$1::int)::int')")"
+    done
+}
+
+check_large_bodies
+check_lowered_size_limits
+check_failing_allocations
+check_long_commands_and_errors
 check 'failed calls leave their key free' f "$(run -c "SELECT replayed FROM run_sql_once('s', 'plain:v1', 'k', '1', 'SELECT 1')")"
 check 'the server has never crashed' '' "$(matching -E 'terminated by signal|PANIC' "$CLUSTER/server.log")"

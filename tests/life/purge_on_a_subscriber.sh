@@ -3,12 +3,13 @@
 # Replication must continue without conflicts, and each server must keep its local state.
 . tests/harness/scenario.sh
 . tests/harness/logical.sh
+BALANCE=1000
 
 # Two databases of one server act as the two servers. Commands without -d run on the subscriber.
 new_database publisher
-sql >/dev/null <<'SQL'
+sql -v balance="$BALANCE" >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
-INSERT INTO account VALUES (1, 1000);
+INSERT INTO account VALUES (1, :balance);
 SELECT define_operation('accept:v1', retention => '1 day');
 CREATE PUBLICATION of_all FOR ALL TABLES;
 SELECT pg_create_logical_replication_slot('to_subscriber', 'pgoutput');
@@ -45,34 +46,42 @@ subscribe_and_wait_for_copy() {
 }
 
 # Both servers have local state before replication starts.
-write_local_state publisher before
-write_local_state subscriber before
-state_before=$(subscriber_local_state)
-subscribe_and_wait_for_copy
-check 'the initial copy delivers the account' 1000 "$(subscriber_balance)"
+check_both_servers_can_purge() {
+    write_local_state publisher before
+    write_local_state subscriber before
+    state_before=$(subscriber_local_state)
+    subscribe_and_wait_for_copy
+    check 'the initial copy delivers the account' "$BALANCE" "$(subscriber_balance)"
 
-write_local_state publisher after
-sql -d publisher -c "SELECT debit_once(1, 'first', 1)" >/dev/null
-wait_for 1 run -c 'SELECT count(*) FROM request_result'
-check 'a debit is replicated after the publisher has purged' 999 "$(subscriber_balance)"
-check "replication leaves the subscriber's local state unchanged" "$state_before" "$(subscriber_local_state)"
+    write_local_state publisher after
+    sql -d publisher -c "SELECT debit_once(1, 'first', 1)" >/dev/null
+    wait_for 1 run -c 'SELECT count(*) FROM request_result'
+    check 'a debit is replicated after the publisher has purged' $((BALANCE - 1)) "$(subscriber_balance)"
+    check "replication leaves the subscriber's local state unchanged" "$state_before" "$(subscriber_local_state)"
 
-write_local_state subscriber after
-sql -d publisher -c "SELECT debit_once(1, 'second', 1)" >/dev/null
-wait_for 2 run -c 'SELECT count(*) FROM request_result'
-check 'a debit is replicated after the subscriber has purged' 998 "$(subscriber_balance)"
-check 'the subscriber has no expired message left' 0 \
-    "$(run -c "SELECT count(*) FROM accepted_message WHERE accepted_at < now() - interval '1 day'")"
+    write_local_state subscriber after
+    sql -d publisher -c "SELECT debit_once(1, 'second', 1)" >/dev/null
+    wait_for 2 run -c 'SELECT count(*) FROM request_result'
+    check 'a debit is replicated after the subscriber has purged' $((BALANCE - 2)) "$(subscriber_balance)"
+    check 'the subscriber has no expired message left' 0 \
+        "$(run -c "SELECT count(*) FROM accepted_message WHERE accepted_at < now() - interval '1 day'")"
+}
 
 # The subscriber starts again with empty tables. It needs the publisher's secret, so that provider keys stay the same
 # after a switchover.
-sql <<'SQL'
+check_empty_subscriber_adopts_the_secret() {
+    sql <<'SQL'
 ALTER SUBSCRIPTION of_all DISABLE;
 ALTER SUBSCRIPTION of_all SET (slot_name = NONE);
 DROP SUBSCRIPTION of_all;
 TRUNCATE account, idempotency_record, accepted_message, idempotency_attempt_history, operation_contract,
     idempotency_provider_secret CASCADE;
 SQL
-subscribe_and_wait_for_copy
-check 'the second copy delivers the account' 998 "$(subscriber_balance)"
-check "a subscriber without a secret adopts the publisher's" "$(run -d publisher -c "$SECRET")" "$(run -c "$SECRET")"
+    subscribe_and_wait_for_copy
+    check 'the second copy delivers the account' $((BALANCE - 2)) "$(subscriber_balance)"
+    check "a subscriber without a secret adopts the publisher's" \
+        "$(run -d publisher -c "$SECRET")" "$(run -c "$SECRET")"
+}
+
+check_both_servers_can_purge
+check_empty_subscriber_adopts_the_secret
