@@ -3,10 +3,20 @@
 # has its effect and response, the balances add up, every response that a client received is still stored, and the
 # indexes match the tables. The load runs at each isolation level.
 . tests/harness/scenario.sh
+ACCOUNTS=8
+BALANCE=1000000
+KEYS=3000
+ISOLATION_LEVELS=('read committed' 'repeatable read' serializable)
+# Both limits are high enough for the load to last until the crash.
+MAX_LOAD_SECONDS=3600
+MAX_CLIENT_DEBITS=200000
+# The crash comes after the client has received one of these debits. SERVER_RACE, below, can fail any single debit.
+AWAITED_DEBITS='15[1-9]'
+
 new_database crash
-run <<'SQL'
+run -v accounts="$ACCOUNTS" -v balance="$BALANCE" <<'SQL'
 CREATE EXTENSION idempotency;
-INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 8) AS n;
+INSERT INTO account SELECT n, :balance FROM generate_series(1, :accounts) AS n;
 CREATE TABLE effect (key text, n bigint GENERATED ALWAYS AS IDENTITY);
 CREATE FUNCTION effect(request jsonb) RETURNS jsonb LANGUAGE sql AS
     'INSERT INTO effect (key) VALUES (request #>> ''{}'') RETURNING to_jsonb(n)';
@@ -17,11 +27,11 @@ has_amcheck=$(run -c "SELECT count(*) FROM pg_available_extensions WHERE name = 
 if [ "$has_amcheck" = 1 ]; then run -c 'CREATE EXTENSION amcheck'; fi
 
 # The workload has contended accounts, colliding keys, rollbacks, and foreign key checks and updates on the same rows.
-cat >"$WORK/calls" <<'SQL'
-\set account random(1, 8)
-\set n random(1, 3000)
+cat >"$WORK/calls" <<SQL
+\\set account random(1, $ACCOUNTS)
+\\set n random(1, $KEYS)
 SELECT debit_once(:account, 'load ' || :n, 3);
-SELECT consume_once('load', md5(:n::text)::uuid, :n % 8 + 1, 2);
+SELECT consume_once('load', md5(:n::text)::uuid, :n % $ACCOUNTS + 1, 2);
 SELECT state FROM run_once('load', 'test:v1', 'k' || :n, to_jsonb('k' || :n::text), 'effect(jsonb)');
 INSERT INTO applied SELECT 'm' || :n WHERE accept_message('load', 'm' || :n);
 BEGIN;
@@ -36,8 +46,8 @@ SERVER_RACE='new multixact has more than one updating member'
 # client_debits ROUND: prints debits that return KEY|BALANCE. A client receives that row only after the commit.
 client_debits() {
     local n
-    for ((n = 1; n <= 200000; n++)); do
-        say "SELECT 'client $1 $n', debit_once($((n % 8 + 1)), 'client $1 $n', 1) ->> 'balance';"
+    for ((n = 1; n <= MAX_CLIENT_DEBITS; n++)); do
+        say "SELECT 'client $1 $n', debit_once($((n % ACCOUNTS + 1)), 'client $1 $n', 1) ->> 'balance';"
     done
 }
 # start_load ROUND: starts pgbench at each isolation level and a client, which all fail at the crash, and waits until
@@ -45,14 +55,13 @@ client_debits() {
 start_load() {
     local level
     run -c 'DELETE FROM invoice'
-    for level in 'read committed' 'repeatable read' serializable; do
+    for level in "${ISOLATION_LEVELS[@]}"; do
         PGOPTIONS="-c default_transaction_isolation=${level/ /\\ }" \
-            "$CLIENT_BIN/pgbench" -n -c 2 -T 3600 -f "$WORK/calls" >"$WORK/$level.log" 2>&1 || true &
+            "$CLIENT_BIN/pgbench" -n -c 2 -T "$MAX_LOAD_SECONDS" -f "$WORK/calls" >"$WORK/$level.log" 2>&1 || true &
     done
     client_debits "$1" | sql -v ON_ERROR_STOP=0 >>"$WORK/received" 2>"$WORK/client.log" || true &
-    # Matches several keys, because SERVER_RACE can fail any one debit.
-    wait_for yes succeeds grep "^client $1 15[1-9]|" "$WORK/received"
-    wait_for 3 run -c 'SELECT count(DISTINCT level) FROM invoice'
+    wait_for yes succeeds grep "^client $1 $AWAITED_DEBITS|" "$WORK/received"
+    wait_for "${#ISOLATION_LEVELS[@]}" run -c 'SELECT count(DISTINCT level) FROM invoice'
 }
 count() { run -c "SELECT count(*) FROM $1"; }
 check_recovery() { # SITUATION
@@ -61,9 +70,9 @@ check_recovery() { # SITUATION
     wait_for 1 run -c 'SELECT 1'
     check "$1: the load has no errors other than the crash and PostgreSQL's multixact error" '' \
         "$(matching ERROR "$WORK"/*.log | matching -vE "terminating connection|the database system is|$SERVER_RACE")"
-    check "$1: balances plus debits minus credits equal the initial total" 8000000 "$(run -c "SELECT sum(balance)
-        + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
-        - (SELECT sum(amount) FROM processed_message) FROM account")"
+    check "$1: balances plus debits minus credits equal the initial total" $((ACCOUNTS * BALANCE)) \
+        "$(run -c "SELECT sum(balance) + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
+            - (SELECT sum(amount) FROM processed_message) FROM account")"
     check "$1: no record is unfinished or lacks its effect" 0 "$(count "idempotency_record AS r WHERE state <> 'completed'
         OR 1 <> (SELECT count(*) FROM effect AS e WHERE e.key = r.request_key AND to_jsonb(e.n) = r.response)")"
     check "$1: no effect lacks its record" 0 "$(count 'effect WHERE key NOT IN (SELECT request_key FROM idempotency_record)')"

@@ -2,14 +2,16 @@
 # A database owner who is not a superuser installs, uses, dumps and restores the extension. This covers plain-text
 # and custom-format dumps. Grants, contracts and records are restored, every retry is a replay, and no effect runs again.
 . tests/harness/scenario.sh
+# Each account receives one debit and one message.
+ACCOUNTS=50
 run -c 'CREATE ROLE bank_owner LOGIN; CREATE ROLE app LOGIN; CREATE ROLE clerk LOGIN; CREATE ROLE dropped'
 as_owner() { PGUSER=bank_owner "$@"; }
 new_database original bank_owner
-as_owner sql >/dev/null <<'SQL'
+as_owner sql -v accounts="$ACCOUNTS" >/dev/null <<'SQL'
 CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
 GRANT USAGE ON SCHEMA bank TO app, clerk;
-INSERT INTO bank.account SELECT n, 1000 FROM generate_series(1, 50) AS n;
+INSERT INTO bank.account SELECT n, 1000 FROM generate_series(1, :accounts) AS n;
 SELECT bank.grant_idempotency('app', 'use', scopes => '{*}'),
        bank.grant_idempotency('clerk', 'use', scope_setting => 'app.tenant_id'),
        bank.grant_idempotency('clerk', 'read', scopes => '{a,"b c"}');
@@ -28,10 +30,10 @@ as_owner run -c "SELECT FROM bank.grant_idempotency('clerk', 'read', scopes => '
 
 # Makes calls that store each kind of record, and prints their responses.
 make_calls() {
-    PGUSER=app sql <<'SQL'
-SELECT string_agg(bank.debit_once(n, 'key ' || n, n)::text, ',' ORDER BY n) FROM generate_series(1, 50) AS n;
+    PGUSER=app sql -v accounts="$ACCOUNTS" <<'SQL'
+SELECT string_agg(bank.debit_once(n, 'key ' || n, n)::text, ',' ORDER BY n) FROM generate_series(1, :accounts) AS n;
 SELECT 'consumed=' || count(bank.consume_once('s', lpad(n::text, 32, '0')::uuid, n, 5, '{"a": 1}'))
-  FROM generate_series(1, 50) AS n;
+  FROM generate_series(1, :accounts) AS n;
 SELECT string_agg(concat_ws(' ', r.state, r.response, r.sqlstate), ',' ORDER BY n)
   FROM generate_series(1, 20) AS n,
        bank.run_sql_once('t' || n, 'pay:v1', 'k', jsonb_build_object('n', n, 'at', clock_timestamp()),
@@ -67,9 +69,10 @@ SQL
 }
 first_responses=$(make_calls)
 check_match 'the calls store a refusal' 'refused.*declined' "$first_responses"
-check_match 'the first calls consume their messages' consumed=50 "$first_responses"
+check_match 'the first calls consume their messages' "consumed=$ACCOUNTS" "$first_responses"
 retry_responses=$(make_calls)
-check 'retries return the first responses, but consume no message' "${first_responses/consumed=50/consumed=0}" "$retry_responses"
+check 'retries return the first responses, but consume no message' \
+    "${first_responses/consumed=$ACCOUNTS/consumed=0}" "$retry_responses"
 database_state >"$WORK/original"
 state_changes() { database_state | differences "$WORK/original" -; }
 

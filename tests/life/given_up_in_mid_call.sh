@@ -3,10 +3,14 @@
 # statement_timeout. The call must end promptly and leave no locks or rows. The blocking session is unaffected, and a
 # retry runs the effect once.
 . tests/harness/scenario.sh
+BALANCE=1000000
+# Long enough for a call to reach its wait.
+STATEMENT_TIMEOUT=700ms
+
 new_database given_up
-run <<'SQL'
+run -v balance="$BALANCE" <<'SQL'
 CREATE EXTENSION idempotency;
-INSERT INTO account VALUES (1, 1000000);
+INSERT INTO account VALUES (1, :balance);
 CREATE TABLE effect (key text);
 CREATE FUNCTION effect(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
@@ -60,7 +64,7 @@ interrupt_by() {
     local call=${CALL[$kind]//KEY/$key} retry=${RETRY[$kind]//KEY/$key}
     if [ "$setting" = "$WITH_WAIT_TIMEOUT" ]; then label+=' with wait_timeout'; fi
     case $method in
-    statement_timeout) timeout=700ms ;;
+    statement_timeout) timeout=$STATEMENT_TIMEOUT ;;
     terminate) error=$ADMIN_SHUTDOWN ;;
     esac
 
@@ -116,5 +120,5 @@ hold gatekeeper 'SELECT pg_advisory_lock(1)'
 interrupt request 'a speculative insert' "SET app.gate = 'closed'; ${CALL[request]}"
 interrupt request 'a speculative insert' "SET app.gate = 'closed'; ${CALL[request]}" "$WITH_WAIT_TIMEOUT"
 
-check 'the balance plus debits minus credits equals the initial balance' 1000000 \
+check 'the balance plus debits minus credits equals the initial balance' "$BALANCE" \
     "$(run -c 'SELECT balance + (SELECT count(*) FROM request_result) - (SELECT count(*) FROM processed_message) FROM account')"

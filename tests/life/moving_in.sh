@@ -3,6 +3,10 @@
 # covers two versions running concurrently, a crash, a rollback to the old version and a second rollout. Every key must
 # have one effect and always receive the same response.
 . tests/harness/scenario.sh
+LOAD_CLIENTS=8
+CALLS_PER_CLIENT=500
+KEYS_PER_BLOCK=400
+
 # run_documented PATTERN: runs the page's SQL blocks that match PATTERN. Fails if there is none.
 run_documented() {
     awk -v pattern="$1" '
@@ -32,15 +36,15 @@ CREATE FUNCTION call_new(key text) RETURNS void LANGUAGE sql AS $$
 $$;
 SQL
 
-# load LAST_KEY VERSION...: makes 4,000 calls through these versions, with random keys from 1 to LAST_KEY. Raising
-# LAST_KEY mixes new keys with retries from earlier phases.
+# load KEY_BLOCKS VERSION...: makes calls through these versions, with random keys from that many blocks of
+# KEYS_PER_BLOCK. Adding a block mixes new keys with retries from earlier phases.
 load() {
-    local version scripts=()
+    local last_key=$(($1 * KEYS_PER_BLOCK)) version scripts=()
     for version in "${@:2}"; do
-        printf '%s\n' "\\set n random(1, $1)" "SELECT call_$version('k-' || :n::text);" >"$WORK/$version"
+        printf '%s\n' "\\set n random(1, $last_key)" "SELECT call_$version('k-' || :n::text);" >"$WORK/$version"
         scripts+=(-f "$WORK/$version")
     done
-    "$CLIENT_BIN/pgbench" -n -c 8 -j 2 -t 500 "${scripts[@]}" >/dev/null
+    "$CLIENT_BIN/pgbench" -n -c "$LOAD_CLIENTS" -j 2 -t "$CALLS_PER_CLIENT" "${scripts[@]}" >/dev/null
 }
 check_orders() { # PHASE
     check "$1: no key has two orders" 0 "$(run -c 'SELECT count(*) - count(DISTINCT item) FROM customer_order')"
@@ -50,13 +54,13 @@ check_orders() { # PHASE
         EXCEPT SELECT item, jsonb_build_object('order_id', order_id) FROM customer_order")"
 }
 
-load 400 old
+load 1 old
 check_orders 'with the old version'
-load 800 old transitional
+load 2 old transitional
 check_orders 'with the old and transitional versions'
 
 # The server crashes during the rollout. The load is brief, so the search for a backend to kill does not sleep.
-fails load 1200 old transitional >"$WORK/crash" &
+fails load 3 old transitional >"$WORK/crash" &
 victim=
 while [ -z "$victim" ]; do
     victim=$(run -c "SELECT pid FROM pg_stat_activity WHERE query LIKE 'SELECT call%' AND application_name = 'pgbench' LIMIT 1")
@@ -68,22 +72,22 @@ wait_for 1 run -c 'SELECT 1'
 check 'the interrupted load has no SQL errors' '' "$(matching ERROR "$WORK/crash")"
 check_orders 'after a crash'
 
-load 1600 old
+load 4 old
 check_orders 'after a rollback to the old version'
-load 2000 transitional
+load 5 transitional
 check_orders 'after the second rollout'
 
-load 2400 transitional &
+load 6 transitional &
 run_documented import_all_requests
 wait $!
 check_orders 'after importing the old keys under load'
 check 'no old key is missing from the extension' 0 "$(run -c "SELECT count(*) FROM idempotency_keys AS k
     WHERE NOT EXISTS (SELECT FROM idempotency.find_request(k.tenant, 'place-order:v1', k.key))")"
 
-load 2400 transitional new
+load 6 transitional new
 check_orders 'with the transitional and new versions'
-load 2800 new
+load 7 new
 check_orders 'with the new version'
 run_documented 'DROP TABLE idempotency_keys'
-load 3200 new
+load 8 new
 check_orders 'without the old table'

@@ -3,14 +3,17 @@
 # plain INSERT ... ON CONFLICT does not fail under these conditions, so no call may fail on either access path. The
 # maintenance commands must not fail either.
 . tests/harness/scenario.sh
+ACCOUNTS=8
+BALANCE=1000000
+KEYS=1000000
 CALLS_PER_CLIENT=100
 if [ -n "${LONG:-}" ]; then CALLS_PER_CLIENT=500; fi
 
 new_database rebuilt
-sql <<'SQL'
+sql -v accounts="$ACCOUNTS" -v balance="$BALANCE" <<'SQL'
 ALTER DATABASE rebuilt SET deadlock_timeout = '20ms';
 CREATE EXTENSION idempotency;
-INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 8) AS n;
+INSERT INTO account SELECT n, :balance FROM generate_series(1, :accounts) AS n;
 CREATE TABLE bare (LIKE idempotency_record INCLUDING ALL);
 CREATE TABLE effect (key text, n bigint GENERATED ALWAYS AS IDENTITY);
 CREATE FUNCTION effect(request jsonb) RETURNS jsonb LANGUAGE sql AS
@@ -31,12 +34,13 @@ SQL
 
 # define_load NAME FORMAT_ARGUMENTS: writes a pgbench script that builds a statement with format() and runs it.
 define_load() {
-    printf '%s\n' '\set account random(1, 8)' '\set n random(1, 1000000)' "SELECT call(format($2));" >"$WORK/$1"
+    printf '%s\n' "\\set account random(1, $ACCOUNTS)" "\\set n random(1, $KEYS)" \
+        "SELECT call(format($2));" >"$WORK/$1"
 }
 define_load insert "'INSERT INTO bare (scope, operation, request_key, state) VALUES (''load'', ''test:v1'', %L, ''completed'')
     ON CONFLICT (scope, operation, request_key) DO NOTHING RETURNING state', :n"
 define_load debit "'SELECT debit_once(%s, %L, 1)', :account, 'load ' || :n"
-define_load consume "'SELECT consume_once(''load'', %L, %s, 1)', md5(:n::text), :n % 8 + 1"
+define_load consume "'SELECT consume_once(''load'', %L, %s, 1)', md5(:n::text), :n % $ACCOUNTS + 1"
 define_load accept "'SELECT accept_message(''load'', %L)', 'm-' || :n"
 define_load request "'SELECT state FROM run_once(''load'', ''test:v1'', %L, to_jsonb(%L::text), ''effect(jsonb)'')',
     'k' || :n, 'k' || :n"
@@ -79,8 +83,8 @@ for access in auto spi; do
     test_under_load consume 'VACUUM FULL processed_message' 'CLUSTER account USING account_pkey'
 done
 
-# The accounts began with 8,000,000 in total. Each debit subtracts 1, and each consumed message adds 1.
-check 'money is conserved' 8000000 \
+# Each debit subtracts 1, and each consumed message adds 1.
+check 'money is conserved' $((ACCOUNTS * BALANCE)) \
     "$(run -c 'SELECT sum(balance) + (SELECT count(*) FROM request_result)
         - (SELECT count(*) FROM processed_message) FROM account')"
 check 'no effect has run twice' 0 "$(run -c 'SELECT count(*) - count(DISTINCT key) FROM effect')"

@@ -6,10 +6,15 @@
 . tests/harness/standby.sh
 . tests/harness/wal_writer.sh
 
+BALANCE=1000 DEBIT_AMOUNT=100
+DEBITED_BALANCE=$((BALANCE - DEBIT_AMOUNT))
+DEBIT_RESPONSE="{\"balance\": $DEBITED_BALANCE}"
+TERMINATION_TIMEOUT_MS=60000
+
 export PGOPTIONS='-c statement_timeout=60s'
-sql >/dev/null <<'SQL'
+sql -v balance="$BALANCE" >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
-INSERT INTO account VALUES (1, 1000), (2, 1000);
+INSERT INTO account VALUES (1, :balance), (2, :balance);
 CREATE FUNCTION effect(jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT $1';
 SELECT begin_attempt('s', 'pay:v1', k, '1', '1 hour', md5(k)::uuid)
   FROM unnest('{completed,refused,unknown,reconciled}'::text[]) AS k;
@@ -105,10 +110,10 @@ check_match "a replay of the prepared transaction's record waits" "$TIMED_OUT" "
 check_match "a replay of the session's own record waits" "$TIMED_OUT" "$(in_session "$(accept own)")"
 close_session
 
-DEBIT="SELECT debit_once(1, 'k', 100)"
+DEBIT="SELECT debit_once(1, 'k', $DEBIT_AMOUNT)"
 CALLS=(
     "$DEBIT"
-    "SELECT debit_request(1, 'k', 100)"
+    "SELECT debit_request(1, 'k', $DEBIT_AMOUNT)"
     "SELECT consume_once('s', md5('k')::uuid, 2, 5)"
     "SELECT run_once('s', 'test:v1', 'k', '1', 'effect(jsonb)')"
     "SELECT run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 1')"
@@ -133,7 +138,7 @@ ALWAYS_SYNCHRONOUS=(
 # One transaction makes all these calls, and is terminated while its commit waits. Its records are then visible, but not
 # replicated. Several of the calls replay the transaction's own records, which must not wait.
 start_waiter fails run_no_wait -c BEGIN -c "$(printf '%s;' "${CALLS[@]}" "${ALWAYS_SYNCHRONOUS[@]}")" -c COMMIT
-sql -c "SELECT pg_terminate_backend(pid, 60000) $FROM_WAITERS" >/dev/null
+sql -c "SELECT pg_terminate_backend(pid, $TERMINATION_TIMEOUT_MS) $FROM_WAITERS" >/dev/null
 wait
 check_match 'the first calls commit locally' 'has already committed locally' "$(cat "$WORK/waiter")"
 
@@ -174,7 +179,7 @@ check 'a canceled wait fails with query_canceled' 'ERROR:  57014' "$(cat "$WORK/
 start_waiter run -c "$DEBIT"
 set_synchronous_standbys ''
 wait
-check 'clearing synchronous_standby_names ends the wait' '{"balance": 900}' "$(cat "$WORK/waiter")"
+check 'clearing synchronous_standby_names ends the wait' "$DEBIT_RESPONSE" "$(cat "$WORK/waiter")"
 
 # A session reloads settings only between statements. A prepared transaction's lock pauses a DO block, and meanwhile the
 # standby becomes required and another session accepts the block's message.
@@ -191,6 +196,7 @@ restart_server immediate
 start_waiter run -c BEGIN -c "$DEBIT" -c "SELECT 'no xid' WHERE pg_current_xact_id_if_assigned() IS NULL" -c COMMIT
 standby_ctl start
 wait
-check 'after a crash, a replay waits without a transaction ID' $'{"balance": 900}\nno xid' "$(cat "$WORK/waiter")"
+check 'after a crash, a replay waits without a transaction ID' "$DEBIT_RESPONSE"$'\nno xid' "$(cat "$WORK/waiter")"
 standby_ctl promote
-check 'the promoted standby has the debit' 900 "$(run -h "$STANDBY" -c 'SELECT balance FROM account WHERE account_id = 1')"
+check 'the promoted standby has the debit' "$DEBITED_BALANCE" \
+    "$(run -h "$STANDBY" -c 'SELECT balance FROM account WHERE account_id = 1')"

@@ -3,15 +3,19 @@
 # Calls may fail only with retryable errors, every record has its response, nothing is debited twice, and existing
 # triggers fire. Also checks that the calls' writes trigger autovacuum.
 . tests/harness/scenario.sh
+ACCOUNTS=8
+BALANCE=1000000
+KEYS=100000
+DEBIT_AMOUNT=3
 SECONDS_OF_LOAD=2
 if [ -n "${LONG:-}" ]; then SECONDS_OF_LOAD=5; fi
 
 new_database churn
-sql >/dev/null <<'SQL'
+sql -v accounts="$ACCOUNTS" -v balance="$BALANCE" >/dev/null <<'SQL'
 ALTER SYSTEM SET autovacuum_naptime = '1s';
 SELECT pg_reload_conf();
 CREATE EXTENSION idempotency;
-INSERT INTO account SELECT n, 1000000 FROM generate_series(1, 8) AS n;
+INSERT INTO account SELECT n, :balance FROM generate_series(1, :accounts) AS n;
 ALTER TABLE account SET (autovacuum_vacuum_threshold = 50, autovacuum_vacuum_scale_factor = 0);
 ALTER TABLE request_result SET (autovacuum_analyze_threshold = 50, autovacuum_analyze_scale_factor = 0,
     autovacuum_vacuum_insert_threshold = 100, autovacuum_vacuum_insert_scale_factor = 0);
@@ -35,11 +39,11 @@ WHEN OTHERS THEN
     RETURN SQLSTATE;
 END $$;
 SQL
-cat >"$WORK/calls" <<'SQL'
-\set account random(1, 8)
-\set n random(1, 100000)
-SELECT call(format('SELECT debit_once(%s, %L, 3)', :account, 'load ' || :n));
-SELECT call(format('SELECT consume_once(''load'', %L, %s, 2)', md5(:n::text), :n % 8 + 1));
+cat >"$WORK/calls" <<SQL
+\\set account random(1, $ACCOUNTS)
+\\set n random(1, $KEYS)
+SELECT call(format('SELECT debit_once(%s, %L, $DEBIT_AMOUNT)', :account, 'load ' || :n));
+SELECT call(format('SELECT consume_once(''load'', %L, %s, 2)', md5(:n::text), :n % $ACCOUNTS + 1));
 SELECT call(format('SELECT state FROM run_once(''load'', ''test:v1'', %L, to_jsonb(%L::text), ''effect(jsonb)'')',
     'k' || :n, 'k' || :n));
 SQL
@@ -63,15 +67,16 @@ test_under_load() {
         "$(run -c "SELECT count(*) FROM request_result WHERE response ->> 'balance' IS NULL")"
     check "$scenario: no record is incomplete" 0 \
         "$(run -c "SELECT count(*) FROM idempotency_record WHERE state <> 'completed' OR response IS NULL")"
-    check "$scenario: balances plus debits minus credits equal the initial total" 8000000 \
+    check "$scenario: balances plus debits minus credits equal the initial total" $((ACCOUNTS * BALANCE)) \
         "$(run -c "SELECT sum(balance) + (SELECT sum((request ->> 'amount')::bigint) FROM request_result)
             - (SELECT sum(amount) FROM processed_message) FROM account")"
     check "$scenario: no effect has run twice" 0 "$(run -c 'SELECT count(*) - count(DISTINCT key) FROM effect')"
     check "$scenario: no effect lacks a record with its response" 0 "$(run -c 'SELECT count(*) FROM effect
         LEFT JOIN idempotency_record ON request_key = key WHERE response IS DISTINCT FROM to_jsonb(n)')"
     check "$scenario: a retry of each debit replays its response" 0 \
-        "$(run -c 'SELECT count(*) FROM request_result AS original, debit_request(account_id, request_key, 3) AS retry
-            WHERE NOT retry.replayed OR retry.response <> original.response')"
+        "$(run -c "SELECT count(*)
+            FROM request_result AS original, debit_request(account_id, request_key, $DEBIT_AMOUNT) AS retry
+            WHERE NOT retry.replayed OR retry.response <> original.response")"
 }
 create_trigger() { echo "CREATE TRIGGER audit AFTER $1 FOR EACH ROW EXECUTE FUNCTION audit()"; }
 
@@ -110,7 +115,7 @@ check 'the permanent trigger has fired for every new debit' "$new_debits" "$(run
 sql -c 'DROP TRIGGER audit ON request_result'
 
 # Debits continue until autovacuum has processed both tables that they write.
-DEBIT="DO \$\$ BEGIN PERFORM debit_once(1, 'more ' || random(), 3); END \$\$"
+DEBIT="DO \$\$ BEGIN PERFORM debit_once(1, 'more ' || random(), $DEBIT_AMOUNT); END \$\$"
 AUTOVACUUM_DONE="SELECT pg_stat_get_autovacuum_count('account'::regclass) > 0
     AND pg_stat_get_autoanalyze_count('request_result'::regclass) > 0"
 wait_for t run -c "$DEBIT" -c "$AUTOVACUUM_DONE"
