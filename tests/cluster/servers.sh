@@ -41,3 +41,11 @@ nodes_are_quiet() {
     grep -anE -B 3 "$LOG_ALARM" "${logs[@]}"
     return 1
 }
+
+# on_new_cluster SCRIPT: runs a test with NODES set, and then checks the servers' logs.
+on_new_cluster() {
+    has_citus || skip 'this server has no Citus; pass one as PG_CONFIG'
+    nodes_start "${TEST_SETTING:-}"
+    env NODES="${NODES[*]}" bash "$1"
+    nodes_are_quiet
+}

@@ -4,8 +4,8 @@ import re
 from collections.abc import Callable
 
 import pytest
+from harness.expected_output import fail_with_difference, run_file
 from harness.shell import ROOT, Shell
-from tiers.test_sessions import run_file
 
 # The files that guarantees.md names for those levels.
 ROWS = [row for row in (ROOT / "tests/guarantees.md").read_text().splitlines() if "| Above READ COMMITTED" in row]
@@ -27,6 +27,6 @@ CASES = [f"{file}/repeatable_read" for file in GUARANTEES] + [f"{file}/serializa
 def test_isolation_level(sh: Shell, start_server: Callable[..., None], name: str) -> None:
     file, _, level = name.rpartition("/")
     start_server(f"default_transaction_isolation = '{level.replace('_', ' ')}'", shared=True, template=True)
-    has_passed, expected, actual = run_file(sh, "regress", file)
-    if not has_passed:
-        sh.run('diff -U3 "$1" "$2"; exit 1', expected, actual)
+    result = run_file(sh, "regress", file)
+    if not result.has_passed:
+        fail_with_difference(sh, result)

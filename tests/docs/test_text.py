@@ -25,7 +25,7 @@ def test_frameworks_agree(start: str) -> None:
 
 @pytest.mark.parametrize("page", ["README.md", "docs/sql-quick-start.md", "docs/reference-accounts.md"])
 def test_debit_warning_leads_to_the_purchase_recipe(page: str) -> None:
-    """tests/recipes/test_accounts.py shows the two mistakes, and that the recipe avoids them."""
+    """tests/recipes/suite/test_accounts.py shows the two mistakes, and that the recipe avoids them."""
     introduction = " ".join((ROOT / page).read_text().split()).partition("`consume_once")[0]
     for words in "charges nothing", "client's key to `debit_once`", "`run_once`", "accounts.md#purchases-and-transfers":
         assert words in introduction

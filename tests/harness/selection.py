@@ -80,6 +80,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("major", majors, ids="pg{}".format)
 
 
+def marked(tests: list[str], **markers: list[str]) -> list[object]:
+    """Returns the parameters for these test names. Each marker applies to the names that it lists."""
+    return [
+        pytest.param(name, marks=[getattr(pytest.mark, marker) for marker in markers if name in markers[marker]])
+        for name in tests
+    ]
+
+
 def describe(item: pytest.Item) -> tuple[str, str, int | None]:
     """Returns the tier, the name and the version. The name is the parameter `name`, or else that of the function."""
     tier = next((marker.name for marker in item.iter_markers() if marker.name in TIERS), None)

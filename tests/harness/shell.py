@@ -17,6 +17,8 @@ TARGET = ROOT / "target"
 ONCE = TARGET / "results/once"
 """The results of this run's builds."""
 SKIP_STATUS = 77
+# For `expect`: a suite in a separate process has run at least one test.
+PYTEST_PASSED, CARGO_PASSED = r"\d passed", r"^test result: ok\. [1-9]"
 _PRIVATE = re.compile("PYTEST_.*|PYTHONPATH|HARNESS_CLUSTER|ONLY|TIER|PG|MAKEFLAGS|MAKEOVERRIDES|MFLAGS")
 
 

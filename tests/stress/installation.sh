@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The server of the fault test, in tests/tiers/test_rust_programs.py.
+# The server of the fault test, in test_stress.py.
 
 # small_disks: moves the running server's data and WAL to two small file systems that the 'disk' fault can fill. Only
 # root can mount them. For other users, that fault does nothing.

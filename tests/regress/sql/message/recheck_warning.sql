@@ -1,5 +1,5 @@
 -- The planner warns about a call that READ COMMITTED can evaluate twice. It warns once per session, so each case
--- reconnects. tests/recipes/test_statements.py shows the lost messages.
+-- reconnects. tests/recipes/suite/test_statements.py shows the lost messages.
 \i tests/regress/helpers/start.psql
 CREATE TABLE wallet AS SELECT 1 AS id, 0 AS cents;
 CREATE FUNCTION is_new(id text) RETURNS bool LANGUAGE sql RETURN accept_message('s', id);

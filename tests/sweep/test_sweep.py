@@ -1,8 +1,8 @@
-"""The tests of tests/sweep: each fault on a direct connection, and each healthy set-up behind each pooler."""
+"""Each fault on a direct connection, and each healthy set-up behind each pooler."""
 
 import pytest
+from cases import EXCEPTIONS
 from harness.shell import ROOT
-from sweep.cases import EXCEPTIONS
 
 pytestmark = pytest.mark.sweep
 WORKERS = {
@@ -55,9 +55,7 @@ def test_sweep(sh, web, database, name):
 def test_healthy(sh, web, database, name):
     _, package, topology, edition = name.split("/")
     if "pgpool" in topology:
-        code = """need_unpacked pgpool pgpool2
-                  pgpool --version || install_packages libmemcached11 libpq5; declare -p PATH"""
-        sh.export(sh.once("pgpool", code))
+        sh.export(sh.once("pgpool", "need_pgpool; declare -p PATH"))
     prepare(sh, package, edition)
     healthy = f'env PGUSER=shop python3 tests/sweep/healthy.py "$1" {COMMANDS[package]}'
     sh.run(f'in_web tests/sweep/topology.sh "$2" {healthy}', package, topology, expect=r"^\d+ set-ups")

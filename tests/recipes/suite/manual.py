@@ -6,7 +6,7 @@ from pathlib import Path
 
 from psycopg import sql
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 DOCS = Path(os.environ.get("DOCS", ROOT / "docs"))
 STATEMENT = re.compile(r"(?:\$\$.*?\$\$|--[^\n]*|'[^']*'|[^;\\])+(?:;|\\gset)", re.DOTALL)
 

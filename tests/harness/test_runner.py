@@ -5,6 +5,7 @@ import sys
 
 import pytest
 from harness.shell import ROOT
+from pytest import ExitCode
 
 pytestmark = pytest.mark.harness
 SAMPLE = """
@@ -33,17 +34,17 @@ def test_guarantee(): pass
 @pytest.mark.parametrize(
     ("options", "counts", "status", "text"),
     [
-        ("", "3 passed, 3 failed, 2 skipped", 1, "To repeat: make test TIER=life ONLY='^silent$'"),
-        ("--only ^good$", "2 passed, 0 failed, 0 skipped", 0, ""),
-        ("--only ^good$ --tier quick", "1 passed, 0 failed, 0 skipped", 0, "make test TIER=long"),
-        ("--only ^g --tier long", "1 passed, 0 failed, 0 skipped", 0, ""),
-        ("--tier hosted", "1 passed, 0 failed, 0 skipped", 0, ""),
-        ("--only ^account/|cannot", "1 passed, 0 failed, 1 skipped", 0, "no such thing"),
-        ("--only half", "0 passed, 0 failed, 1 skipped", 1, "the second part"),
-        ("--only nothing", "0 passed, 0 failed, 0 skipped", 5, ""),
-        ("--tier quick", "2 passed, 2 failed, 0 skipped", 1, "the tier regress ran nothing"),
-        ("--only (", "", 4, "not a valid regular expression"),
-        ("--tier typo", "", 4, "unknown tier 'typo'"),
+        ("", "3 passed, 3 failed, 2 skipped", ExitCode.TESTS_FAILED, "To repeat: make test TIER=life ONLY='^silent$'"),
+        ("--only ^good$", "2 passed, 0 failed, 0 skipped", ExitCode.OK, ""),
+        ("--only ^good$ --tier quick", "1 passed, 0 failed, 0 skipped", ExitCode.OK, "make test TIER=long"),
+        ("--only ^g --tier long", "1 passed, 0 failed, 0 skipped", ExitCode.OK, ""),
+        ("--tier hosted", "1 passed, 0 failed, 0 skipped", ExitCode.OK, ""),
+        ("--only ^account/|cannot", "1 passed, 0 failed, 1 skipped", ExitCode.OK, "no such thing"),
+        ("--only half", "0 passed, 0 failed, 1 skipped", ExitCode.TESTS_FAILED, "the second part"),
+        ("--only nothing", "0 passed, 0 failed, 0 skipped", ExitCode.NO_TESTS_COLLECTED, ""),
+        ("--tier quick", "2 passed, 2 failed, 0 skipped", ExitCode.TESTS_FAILED, "the tier regress ran nothing"),
+        ("--only (", "", ExitCode.USAGE_ERROR, "not a valid regular expression"),
+        ("--tier typo", "", ExitCode.USAGE_ERROR, "unknown tier 'typo'"),
     ],
 )
 def test_results(tmp_path, monkeypatch, options, counts, status, text):
@@ -63,11 +64,7 @@ def test_system_packages_are_hidden(sh):
 
 def test_wait_for(sh):
     """It continues after a failed command, and ends the script at its limit."""
-    code = """. tests/harness/assertions.sh
-              third() { echo >>"$OUT/calls"; [ "$(wc -l <"$OUT/calls")" -ge 3 ] && echo ready; }
-              wait_for ready third; wc -l <"$OUT/calls"
-              TEST_TIMEOUT=0 wait_for never third; echo continued"""
-    status, output = sh.attempt(code)
+    status, output = sh.attempt(". tests/harness/samples/wait_for.sh")
     assert status == 1 and "continued" not in output
     assert output.startswith("3\nFAILED: timed out waiting for: third\n  expected: never\n  actual:   ready\n")
 
@@ -101,8 +98,5 @@ def test_only_an_unexpected_error_ends_a_script(sh, code, passes):
 
 @pytest.mark.one_version
 def test_lost_session_ends_a_script(sh, database):
-    code = """. tests/harness/scenario.sh; . tests/harness/session.sh
-               open_session; in_session 'SELECT 6 * 7'
-               : "$(in_session "SELECT 1 / 0")"; echo continued"""
-    status, output = sh.attempt(code)
+    status, output = sh.attempt(". tests/harness/samples/lost_session.sh")
     assert status != 0 and output.startswith("42\n") and "continued" not in output

@@ -1,11 +1,11 @@
-"""The suite in tests/conformance, which tests every framework adapter over HTTP."""
+"""The suite in this folder, which tests every framework adapter over HTTP, and the manual's excerpts of its code."""
 
 import os
 import re
 
 import pytest
 from harness.selection import LONG
-from harness.shell import ROOT
+from harness.shell import PYTEST_PASSED, ROOT
 
 pytestmark = pytest.mark.conformance
 # The groups run concurrently, each on its own server.
@@ -20,10 +20,10 @@ def run_suite(sh, name, frameworks, markers):
         sh.env["EXTRA_APPS"] = "django_atomic fastapi_sync"
     if LONG or "axum" in sh.env["FRAMEWORKS"]:
         sh.export(sh.once("axum", "FRAMEWORKS=axum axum_programs; declare -p AXUM_PROGRAMS"))
-    code = """need curl; web_database "$1"; cd "$WEB_TREE/tests/conformance"
-              SERVER_LOG=$CLUSTER/server.log in_web "${@:3}" pytest suite -m "$2" """
+    sh.run('need curl; web_database "$1"', edition)
     pool = [ROOT / "tests/clients/pgbouncer/pooled"] * (connection == "pgbouncer")
-    sh.run(code, edition, markers, *pool, expect=r"\d passed")
+    command = 'cd "$WEB_TREE/tests/conformance"; SERVER_LOG=$CLUSTER/server.log in_web "$@"'
+    sh.run(command, *pool, "pytest", "suite", "-m", markers, expect=PYTEST_PASSED)
 
 
 def runs():
@@ -59,10 +59,7 @@ def test_install(sh, web, database, name):
 
 def test_stripe_mock_starts(sh):
     """As examples/http/README.md describes."""
-    code = """need curl; read -r command < <(python3 -B tests/conformance/stripe_mock.py); $command
-              curl --silent --noproxy '*' --oauth2-bearer "$STRIPE_API_KEY" "$STRIPE_API_BASE/v1/payment_intents" \
-                  --data 'amount=5&payment_method=pm_visa'"""
-    sh.run(code, expect="requires_confirmation")
+    sh.run(". tests/conformance/stripe_mock_payment.sh", expect="requires_confirmation")
 
 
 def without_layout(code):

@@ -1,4 +1,4 @@
-"""Static checks, and the tests of the project's own scripts."""
+"""Static checks of the source and the scripts."""
 
 import os
 import re
@@ -9,6 +9,8 @@ from harness.shell import ROOT, Shell, lock, names
 
 UNCHECKED = (ROOT / "tests/harness/lint/unchecked_scripts.txt").read_text().splitlines()
 SOURCE_CHECKS = "unsafe boundary entries length imports cycles paths".split()
+PROGRAMS = {"clippy_stress": "tests/stress", "clippy_bench": "tests/bench", "clippy_client": "tests/clients/rust"}
+MAX_LINES, MAX_COLUMNS = 400, 120
 EXTENSION_SQL = r"^sql/(?!idempotency--|hosted/).*\.sql$"
 
 
@@ -23,6 +25,11 @@ def files(pattern):
     return found
 
 
+def lint(sh, *command):
+    """Calls a function of linters.sh."""
+    sh.run('. tests/harness/lint/linters.sh; "$@"', *command)
+
+
 def shell_scripts():
     first_line = re.compile(rb"#![^\n]*[/ ](ba|da)?sh\s|# shellcheck shell=")
     return [path for path in files("") if first_line.match((ROOT / path).read_bytes())]
@@ -31,29 +38,21 @@ def shell_scripts():
 @pytest.mark.lint
 class TestSource:
     def test_clippy(self, sh, installation):
-        code = """need_component clippy; pgrx_home "$MAJOR" "$PG_CONFIG"
-                  "$PGRX_CARGO" clippy --quiet --locked --all-targets --no-default-features --features "pg$MAJOR" \
-                      -- -D warnings"""
         with lock("pgrx"):
-            sh.run(code)
+            lint(sh, "clippy_extension")
 
     @pytest.mark.every_version
     def test_headers(self, sh, installation):
         """Our hand-written C declarations, which pgrx does not generate, match this server's headers."""
         number = re.search(r"pub const USER_TIMEOUT: c_int = (\d+);", (ROOT / "src/pg/unguarded.rs").read_text())[1]
-        code = """cc -fsyntax-only -Wall -Werror -DDECLARED_USER_TIMEOUT="$1" -I "$("$PG_CONFIG" --includedir-server)" \
-                      -isystem "$("$PG_CONFIG" --includedir)" -isystem scripts/include tests/harness/lint/headers.c"""
-        sh.run(code, number)
+        lint(sh, "compile_headers", f"-DDECLARED_USER_TIMEOUT={number}")
 
-    @pytest.mark.parametrize("name", ["clippy_stress", "clippy_bench", "clippy_client"])
+    @pytest.mark.parametrize("name", PROGRAMS)
     def test_programs(self, sh, name):
-        # The programs share a target directory, because most of their dependencies are the same.
-        code = """need_component clippy; cargo clippy --quiet --locked --all-targets \
-                      --manifest-path "tests/$1/Cargo.toml" --target-dir "$TARGET/stress" -- -D warnings"""
-        sh.run(code, name.removeprefix("clippy_").replace("client", "clients/rust"))
+        lint(sh, "clippy_program", PROGRAMS[name])
 
     def test_fmt(self, sh):
-        for crate in ".", "tests/stress", "tests/bench", "tests/clients/rust":
+        for crate in ".", *PROGRAMS.values():
             sh.run('need_component rustfmt; cargo fmt --check --manifest-path "$1/Cargo.toml"', crate)
 
     def test_shellcheck(self, sh):
@@ -98,14 +97,13 @@ class TestSource:
         sh.run("python3 -B scripts/generate --check")
 
     def test_mutants_apply(self, sh: Shell) -> None:
-        # Inside another repository, git would skip the files without an error.
-        code = 'for patch; do GIT_DIR=/dev/null git apply --check --recount "$patch" || die "update $patch"; done'
-        sh.run(code, *files(r"^tests/mutants/.*\.patch$"))
+        lint(sh, "check_patches", *files(r"^tests/mutants/.*\.patch$"))
 
     def test_sql_size(self):
         for path in files(r"^sql/(?!idempotency--|hosted/idempotency\.sql).*\.sql$"):
             lines = (ROOT / path).read_text().splitlines()
-            assert len(lines) <= 400 and max(map(len, lines)) <= 120, f"{path} exceeds 400 lines or 120 columns"
+            assert len(lines) <= MAX_LINES, f"{path} exceeds {MAX_LINES} lines"
+            assert max(map(len, lines)) <= MAX_COLUMNS, f"{path} exceeds {MAX_COLUMNS} columns"
 
     @pytest.mark.parametrize("name", [f"sources_{it}" for it in SOURCE_CHECKS])
     def test_layout(self, sh, name):
@@ -128,19 +126,8 @@ class TestScripts:
         sh.run(code, *files(r"^(?!clients|tests).*\.py$"))
 
     def test_eslint(self, sh):
-        # The configuration imports from node_modules.
-        code = """cp tests/harness/lint/eslint.config.js "$WEB/node"
-                  in_web eslint --max-warnings 0 --config "$WEB/node/eslint.config.js" "$@" """
-        sh.run(code, *files(r"^(?!clients).*\.[cm]?[jt]s$"))
+        lint(sh, "eslint_scripts", *files(r"^(?!clients).*\.[cm]?[jt]s$"))
 
     def test_tsc(self, sh):
         # Building the package and the examples has already checked their TypeScript files in strict mode.
-        code = """in_web tsc --noEmit --strict --allowJs --checkJs --module nodenext --skipLibCheck --types node \
-                      --typeRoots "$WEB/node/node_modules/@types" "$@" """
-        sh.run(code, *files(r"^(?!clients|tests).*\.[cm]?js$|^clients/typescript/build\.js$"))
-
-
-@pytest.mark.harness
-@pytest.mark.parametrize("name", names("harness/checks", "*.sh", "helpers"))
-def test_script(sh, name):
-    sh.run('bash "tests/harness/checks/$1.sh"', name, PG_CONFIG="")
+        lint(sh, "tsc_scripts", *files(r"^(?!clients|tests).*\.[cm]?js$|^clients/typescript/build\.js$"))

@@ -1,19 +1,17 @@
-"""Updates from earlier releases, and the installation and publication of the next one."""
+"""The scripts in this folder, for each earlier release."""
 
 import os
 
 import pytest
 from harness.fixtures import install
 from harness.selection import versions
-from harness.shell import ROOT, Shell, lock, names
+from harness.shell import ROOT, Shell, names
 
 # In order of their versions, in which 0.10.0 follows 0.9.0.
 RELEASES = [path.name for path in ROOT.glob("tests/upgrade/[0-9]*")]
 RELEASES.sort(key=lambda release: [int(part) for part in release.split(".") if part.isdigit()])
 # A release without an install script has only a dump.
 INSTALLABLE = [release for release in RELEASES if names(f"upgrade/{release}", "idempotency--*.sql")]
-# cargo_pgrx comes last, because it compiles pgrx with other settings, which makes the next 'make' compile it again.
-SLOW_INSTALLATIONS = "deb_on_debian", "cargo_pgrx"
 
 
 def upgrades():
@@ -33,7 +31,7 @@ def upgrades():
 @pytest.mark.upgrade
 @pytest.mark.parametrize("name", list(upgrades()))
 def test_upgrade(sh, pytestconfig, own_installation, start_server, major, name):
-    """tests/upgrade/helpers.sh describes the variables."""
+    """helpers.sh describes the variables."""
     release, script = name.split("/")
     sh.env |= {"RELEASE": f"{ROOT}/tests/upgrade/{release}", "TODAY": sh.env["PG_CONFIG"], "LATER": own_installation}
     if later := os.environ.get("UPGRADE_TO"):
@@ -47,25 +45,3 @@ def test_upgrade(sh, pytestconfig, own_installation, start_server, major, name):
         sh.env["RELEASED_LIBRARY"] = sh.once(f"released-{release}-{major}", code, release)
     start_server(pg_config=own_installation)
     sh.run('bash "tests/upgrade/$1.sh"', script)
-
-
-@pytest.mark.package
-# On the oldest version, because that is the one in Debian.
-@pytest.mark.one_version(index=-1)
-@pytest.mark.parametrize(
-    "name",
-    [
-        *names("package", "*.sh", "helpers", "build", *SLOW_INSTALLATIONS),
-        *(pytest.param(name, marks=pytest.mark.exhaustive) for name in SLOW_INSTALLATIONS),
-    ],
-)
-def test_package(sh, installation, name):
-    sh.export(sh.once("package", ". tests/package/build.sh"))
-    # The scripts share the clone and its server.
-    with lock("package"):
-        sh.run('bash "tests/package/$1.sh"', name)
-
-
-@pytest.mark.release
-def test_release(sh):
-    sh.run("bash tests/release/packages.sh")

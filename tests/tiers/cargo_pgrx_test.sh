@@ -1,0 +1,14 @@
+# shellcheck shell=bash
+# Runs 'cargo pgrx test' on INSTALLATION, a copy of the server, because it replaces the installed files.
+# The bindings of the original remain valid.
+pgrx_home "$MAJOR" "$PG_CONFIG"
+ln -sf "$INSTALLATION" "$PGRX_HOME/pg_config"
+CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$CLIENT_BIN
+on_exit cluster_stop
+ln -s "pgrx/$MAJOR" "$CLUSTER/data"
+options=(--no-default-features --pgdata "$CLUSTER/pgrx")
+if is_root; then
+    chown "$SERVER_USER:" "$CLUSTER"
+    options+=(--runas "$SERVER_USER")
+fi
+USER=$(id -un) CARGO_TARGET_DIR=$TARGET "$PGRX_CARGO" pgrx test "pg$MAJOR" "${options[@]}"
