@@ -116,7 +116,7 @@ def flask_sender(case, mode, handler, *, prepare=lambda _: None, **options):
     return wsgi_sender(app)
 
 
-def fastapi_sender(case, mode, endpoint, *, prepare=lambda _: None, **options):
+def fastapi_sender(case, mode, endpoint, *, prepare=lambda _: None, request_class=None, **options):
     def session():
         with Session(engine) as current:
             yield current
@@ -124,7 +124,16 @@ def fastapi_sender(case, mode, endpoint, *, prepare=lambda _: None, **options):
     options = options_of(case, mode, options) | {"scope": lambda: case.scope}
     app, idempotent = fastapi.FastAPI(), pg_idempotency.fastapi.Idempotency(session=session, **options)
     idempotent.init_app(app)
-    router = fastapi.APIRouter(route_class=idempotent.route_class())
+
+    class Route(idempotent.route_class()):
+        def get_route_handler(self):
+            async def with_class(request):
+                return await handler(request_class(request.scope, request.receive))
+
+            handler = super().get_route_handler()
+            return with_class if request_class else handler
+
+    router = fastapi.APIRouter(route_class=Route)
     router.post("/")(endpoint)
     app.include_router(router)
     prepare(app)

@@ -25,6 +25,7 @@ from django.core.files.uploadhandler import FileUploadHandler, StopUpload
 from django.core.handlers.wsgi import LimitedStream, WSGIHandler
 from django.http import UnreadablePostError
 from pg_idempotency.django import idempotent
+from pg_idempotency.http import Part, multipart_digest
 from rest_framework import parsers, views
 from rest_framework.response import Response
 
@@ -117,9 +118,18 @@ def test_content_length_may_be_an_upper_bound(case, mode):
 
 
 @pytest.mark.parametrize("size", [10, 10_000])
-def test_compressed_form_is_compared_as_bytes(case, mode, size):
+def test_compressed_form_is_compared_by_its_parts(case, mode, size):
+    """This is also the digest of the form that an upload handler or middleware gets by decompressing the body."""
     send, noise = django_sender(case, mode, lambda request: request.body), random.Random(1).randbytes(size)
-    assert_protected(send, *(gzip.compress(upload(noise + end * 100)) for end in (b"1", b"2")), **GZIP)
+    first, other = (noise + end * 100 for end in (b"1", b"2"))
+    assert_protected(send, gzip.compress(upload(first)), gzip.compress(upload(other)), **GZIP)
+    assert case.find("request")["body"] == multipart_digest([Part("file", [first], "a.txt")])
+
+
+@pytest.mark.parametrize("count", [0, 2 * settings.DATA_UPLOAD_MAX_NUMBER_FIELDS], ids=["no form", "too many fields"])
+def test_compressed_body_that_django_cannot_parse_is_compared_as_bytes(case, mode, count):
+    bodies = [gzip.compress(digit + b"\r\n" + multipart(*[(b'name="a"', b"1")] * count)) for digit in (b"1", b"2")]
+    assert_protected(django_sender(case, mode, lambda request: request.body), *bodies, **GZIP)
 
 
 def test_body_that_is_no_form_is_compared_as_bytes(case, mode):

@@ -61,6 +61,16 @@ def test_handler_can_accept_a_larger_field(case, mode, framing):
     assert send(fields(1, b"1" * (MEBIBYTE + 1), "other"), 'multipart/form-data; boundary="other"').replayed
 
 
+def test_form_within_the_limits_of_a_request_class_is_compared_by_its_parts(case, mode, framing):
+    class Generous(Request):
+        def form(self, **limits):
+            return super().form(max_fields=2000)
+
+    send = fastapi_sender(case, mode, reading_form(), request_class=Generous)
+    assert_protected(send, fields(1001), fields(1001, b"2"), **framing)
+    assert case.find("request")["body"] == multipart_digest([Part("a", [b"1"])] * 1001)
+
+
 def test_delimiter_may_span_two_chunks(case, mode, monkeypatch):
     monkeypatch.setattr(_multipart, "_CHUNK_BYTES", 7)
     send = fastapi_sender(case, mode, reading_form(max_fields=2000))

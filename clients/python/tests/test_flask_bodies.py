@@ -2,13 +2,16 @@
 
 import gzip
 import io
-from functools import cached_property
+from functools import cached_property, partial
 from importlib.metadata import version
 
 import flask
 import pytest
+import werkzeug
 from body_support import CUT, FORM, MULTIPART, Socket, assert_protected, both_modes, flask_sender, multipart, upload
+from pg_idempotency._http import body as body_checks
 from pg_idempotency.flask import _request
+from pg_idempotency.http import Part, multipart_digest
 
 pytestmark = both_modes
 GZIP = {"HTTP_CONTENT_ENCODING": "gzip"}
@@ -88,19 +91,39 @@ def test_form_from_a_decompressing_stream_may_be_shorter(case, mode):
     assert send(gzip.compress(b"a=1"), FORM, stream=Socket(b"a=1"), **GZIP) == (200, False, b"1")
 
 
-def test_compressed_form_is_compared_as_bytes(case, mode):
-    send = flask_sender(case, mode, lambda request: gzip.decompress(request.get_data()))
+def decompress_body(request):
+    return gzip.decompress(request.get_data())
+
+
+def test_compressed_form_is_compared_by_its_parts(case, mode):
+    send = flask_sender(case, mode, decompress_body)
     assert_protected(send, gzip.compress(upload(b"1" * 100)), gzip.compress(upload(b"2" * 100)), **GZIP)
+    assert send(gzip.compress(upload(b"1" * 100, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
 
 
-def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode):
+@pytest.mark.parametrize("encoding", ["gzip", "unknown"])
+def test_form_that_cannot_be_decompressed_is_compared_as_bytes(case, mode, monkeypatch, encoding):
+    content_size = 100
+    monkeypatch.setattr(body_checks, "MAX_REQUEST_BYTES", content_size)
+    bodies = [gzip.compress(upload(digit * content_size)) for digit in (b"1", b"2")]
+    assert_protected(flask_sender(case, mode, decompress_body), *bodies, HTTP_CONTENT_ENCODING=encoding)
+    assert case.find("request")["body"].startswith("bytes:")
+
+
+def test_compressed_form_above_the_limits_reaches_the_view(case, mode):
+    too_many = werkzeug.Request.max_form_parts + 1
+    bodies = [gzip.compress(multipart(*[(b'name="a"', digit)] * too_many)) for digit in (b"1", b"2")]
+    assert_protected(flask_sender(case, mode, decompress_body), *bodies, **GZIP)
+
+
+def test_compressed_form_is_not_compared_by_its_legible_part(case, mode):
     """Deflate stores incompressible data unchanged, so the parser can find the last file."""
 
     def compressed(amount):
-        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
+        field = b'--b\r\nContent-Disposition: form-data; name="amount"\r\n\r\n' + amount
+        return gzip.compress(field) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
 
-    send = flask_sender(case, mode, lambda request: gzip.decompress(request.get_data()))
-    assert_protected(send, compressed(b"1"), compressed(b"9"), **GZIP)
+    assert_protected(flask_sender(case, mode, decompress_body), compressed(b"1"), compressed(b"9"), **GZIP)
 
 
 def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):
@@ -118,11 +141,16 @@ class DecompressingParser(flask.Request):
         return gzip.GzipFile(fileobj=super()._get_stream_for_parsing())
 
 
-@pytest.mark.parametrize("kind", [DecompressingStream, DecompressingParser])
-def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode, kind):
+@pytest.mark.parametrize(
+    ("kind", "level"), [(DecompressingStream, 9), (DecompressingParser, 9), (DecompressingParser, 0)]
+)
+def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode, kind, level):
+    """Level 0 keeps the boundary legible, as any level does for a photo."""
+    compress, content = partial(gzip.compress, compresslevel=level), b"1" * 2000
     send = flask_sender(case, mode, read_file, prepare=lambda app: setattr(app, "request_class", kind))
-    assert_protected(send, gzip.compress(upload(b"1" * 2000)), gzip.compress(upload(b"2" * 2000)), **GZIP)
-    assert send(gzip.compress(upload(b"1" * 2000, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
+    assert_protected(send, compress(upload(content)), compress(upload(content + b"2")), **GZIP)
+    assert send(compress(upload(content, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
+    assert case.find("request")["body"] == multipart_digest([Part("file", [content], "a.txt")])
 
 
 def test_empty_form_is_still_a_form(case, mode):

@@ -7,6 +7,7 @@ handler's own call decides about the limits.
 import re
 import weakref
 from collections.abc import AsyncIterator, Iterator
+from copy import copy
 from functools import partial
 from io import BytesIO
 from tempfile import SpooledTemporaryFile
@@ -15,7 +16,8 @@ from typing import IO, Any
 from anyio import to_thread
 from fastapi import Request
 from starlette.datastructures import FormData, UploadFile
-from starlette.formparsers import MultiPartException, MultiPartParser
+from starlette.exceptions import HTTPException
+from starlette.formparsers import MultiPartException
 
 from .._http.body import MAX_EMPTY_FORM_BYTES, is_empty_form
 from .._http.fingerprint import Part, bytes_digest, multipart_digest
@@ -33,8 +35,8 @@ async def upload_digest(request: Request, length: int) -> str:
         return await to_thread.run_sync(multipart_digest, _parts(await request.form()))
     body = await _keep_body(request, length)
     try:
-        form = await MultiPartParser(request.headers, request.stream()).parse()
-    except (MultiPartException, ValueError):
+        form = await copy(request).form()  # A subclass of Request may have its own parser or limits.
+    except (HTTPException, MultiPartException, ValueError):
         # The handler may have higher limits than the defaults, but a key must not make us use that much memory.
         form = FormData()
     return await to_thread.run_sync(_digest_and_close, form, body, b"--" + boundary[1].encode("latin-1"))
@@ -68,18 +70,18 @@ async def _keep_body(request: Request, length: int) -> IO[bytes]:
         return BytesIO(await request.body())
     file: Any = SpooledTemporaryFile(_CHUNK_BYTES)  # noqa: SIM115
     weakref.finalize(request, file.close)
-    copy = UploadFile(file)  # It accesses the disk in a thread.
+    kept = UploadFile(file)  # It accesses the disk in a thread.
     async for chunk in request.stream():
-        await copy.write(chunk)
+        await kept.write(chunk)
 
     async def stream() -> AsyncIterator[bytes]:
-        await copy.seek(0)
-        while chunk := await copy.read(_CHUNK_BYTES):
+        await kept.seek(0)
+        while chunk := await kept.read(_CHUNK_BYTES):
             yield chunk
         yield b""
 
     request.stream = stream  # type: ignore[assignment,method-assign]
-    return copy.file
+    return kept.file
 
 
 def _parts(form: FormData) -> Iterator[Part]:
