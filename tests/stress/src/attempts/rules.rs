@@ -295,10 +295,13 @@ impl World {
             return replay_finished(key, found, state, response);
         }
         let is_redundant = verdict == Verdict::Retry && !is_unsettled && !is_new_to_provider;
+        // An operator who identifies the run may replace the verdict `retry` with a final one.
+        let may_replace = verdict != Verdict::Retry && expected.is_some();
+        let has_verdict = found.number == Some(self.key(key).reconciled());
         let is_rejected = match found.lease {
             Lease::Runs => true,
             Lease::HasRunOut => false,
-            Lease::GivenBack => is_redundant || found.number == Some(self.key(key).reconciled()),
+            Lease::GivenBack => is_redundant || has_verdict && !may_replace,
         };
         if found.state == State::Pending && is_rejected {
             return Err(WRONG_STATE);
