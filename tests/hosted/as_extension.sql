@@ -35,13 +35,17 @@ RETURN CASE current_setting('idempotency.table_access', true) WHEN 'spi' THEN 's
 SELECT set_config('role', current_setting('idempotency_test.role'), true);
 
 -- A wait_timeout of 0 waits for one millisecond in this edition. The isolation tester must not report that wait.
+-- On a busy machine, a session stays in the lock queue after its timer has woken it, so the process must be asleep too.
 DO $do$
 BEGIN
     IF to_regproc('is_blocked_now') IS NULL AND current_setting('is_superuser')::bool THEN
         ALTER FUNCTION pg_isolation_test_session_is_blocked RENAME TO is_blocked_now;
+        CREATE FUNCTION pg_catalog.is_asleep(pid int) RETURNS bool LANGUAGE sql
+        RETURN pg_read_file(format('/proc/%s/stat', pid)) ~ '\) S ';
         CREATE FUNCTION pg_catalog.pg_isolation_test_session_is_blocked(int, int[]) RETURNS bool LANGUAGE sql
         RETURN is_blocked_now($1, $2) AND (current_setting('application_name') !~ 'BOUNDED_SPECS'
-                                           OR pg_sleep(0.025) IS NOT NULL AND is_blocked_now($1, $2));
+            OR is_asleep($1) AND pg_sleep(0.025) IS NOT NULL AND is_asleep($1) AND is_blocked_now($1, $2));
+        ALTER EXTENSION idempotency DROP FUNCTION pg_catalog.is_asleep;
         ALTER EXTENSION idempotency DROP FUNCTION pg_catalog.pg_isolation_test_session_is_blocked;
     END IF;
 END $do$;
