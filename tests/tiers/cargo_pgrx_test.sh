@@ -3,6 +3,7 @@
 # The bindings of the original remain valid.
 pgrx_home "$MAJOR" "$PG_CONFIG"
 ln -sf "$INSTALLATION" "$PGRX_HOME/pg_config"
+# shellcheck disable=SC2034 # cluster_stop reads CLUSTER_BIN.
 CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$CLIENT_BIN
 on_exit cluster_stop
 ln -s "pgrx/$MAJOR" "$CLUSTER/data"
