@@ -41,7 +41,7 @@ build() {
     mkdir -p "$SITE/html/_static"
     cp "$SITE/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js" "$SITE/html/_static"
     cp "$SITE/node_modules/@mermaid-js/tiny/LICENSE" "$SITE/html/_static/mermaid.LICENSE.txt"
-    PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX=$SITE/pycache PYTHONPATH=$SITE/python:$ROOT/clients/python/src \
+    PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONPATH=$SITE/python:$ROOT/clients/python/src \
         python3 -m sphinx --quiet --fail-on-warning --conf-dir site --doctree-dir "$SITE/doctrees" \
         "$SITE/source" "$SITE/html"
 }

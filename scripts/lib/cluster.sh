@@ -112,16 +112,17 @@ extension_template() {
         sql -d extension -c 'CREATE EXTENSION idempotency SCHEMA public'
 }
 clear_server() {
+    local databases name
     # Wait for recovery in case the test crashed the server, so that later tests are not affected.
-    for _ in $(seq 100); do
-        "$CLIENT_BIN/pg_isready" -q && break
+    for _ in {1..100}; do
+        databases=$(sql -d postgres -c 'SELECT DISTINCT database FROM pg_prepared_xacts' 2>/dev/null) && break
         sleep 0.2
     done
     # A prepared transaction can only be ended from its own database.
-    sql -d postgres -c "SELECT DISTINCT database FROM pg_prepared_xacts" | while read -r name; do
+    [ -z "$databases" ] || while read -r name; do
         printf '%s\n' "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts" \
             " WHERE database = current_database() \\gexec" | sql -d "$name"
-    done
+    done <<<"$databases"
     sql -d postgres <<'SQL' >/dev/null
 SELECT format('DROP DATABASE %I WITH (FORCE)', datname) FROM pg_database
  WHERE datname <> 'postgres' AND NOT datistemplate \gexec

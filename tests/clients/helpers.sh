@@ -60,7 +60,7 @@ python_packages() {
     local file=${REQUIREMENTS:-$HERE/requirements.txt}
     have_pip || need pip3=python3-pip
     install_as "$file" python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary=:all: \
-        --upgrade --target packages -r "$file"
+        --no-compile --upgrade --target packages -r "$file"
     export PYTHONPATH=$CLIENTS_CACHE/packages PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE=''
 }
 # Installs the packages of package-lock.json, and copies the programs next to node_modules so that Node.js finds them.
@@ -97,7 +97,8 @@ play() {
 
 # installer_script SCHEMA: prints the statement that the packages' installers run for SCHEMA.
 installer_script() {
-    PYTHONPATH=$CLIENTS/../../clients/python/src python3 -B - "$1" "$CLIENTS/../../sql/hosted/idempotency.sql" <<'PYTHON'
+    PYTHONPATH=$ROOT/clients/python/src PYTHONPYCACHEPREFIX=$TARGET/pycache \
+        python3 - "$1" "$ROOT/sql/hosted/idempotency.sql" <<'PYTHON'
 import sys
 from pathlib import Path
 from pg_idempotency._database import statements

@@ -12,7 +12,7 @@ have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) 
 # in_web COMMAND...: runs COMMAND with the installed packages on PYTHONPATH and PATH.
 in_web() {
     PYTHONPATH=$WEB/package:$WEB/python:$WEB_TREE/examples/http${WEB_PYTHONPATH:+:$WEB_PYTHONPATH} \
-        PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' no_proxy=127.0.0.1${no_proxy:+,$no_proxy} \
+        PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' no_proxy=127.0.0.1${no_proxy:+,$no_proxy} \
         PATH=$WEB/node/node_modules/.bin:$WEB/python/bin:$PATH "$@"
 }
 
@@ -67,7 +67,7 @@ web_database() {
 
 # in_python FOLDER[:FOLDER] MODULE ARGUMENT...: runs a Python module with the dependencies in those folders of $WEB.
 in_python() {
-    PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$WEB/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
+    PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
 }
 python_oldest_packages() { when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt; }
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }

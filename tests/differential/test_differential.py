@@ -32,16 +32,9 @@ def test_differential(sh, start_server, name):
     # Autovacuum's locks would look like waits, and its statistics would change plans.
     start_server("autovacuum = off", shared=True, template=True)
     sh.once("psycopg", "setup_psycopg")
-    code = """cd tests/differential
-              for name in direct sql_path; do sql -c "CREATE DATABASE $name TEMPLATE extension"; done
-              for name in sql_edition plain; do sql -c "CREATE DATABASE $name"; done
-              sql -c 'ALTER DATABASE sql_path SET idempotency.table_access = spi'
-              sql -d sql_edition -f "$ROOT/sql/hosted/idempotency.sql"
-              sql -d plain -f plain.sql
-              for name in direct sql_path sql_edition; do sql -d $name -f contracts.sql; done
-              PYTHONPATH=$TOOLS/psycopg python3 -B compare.py "$@" """
     # Hand-written SQL reads other rows, so it has other dependencies at SERIALIZABLE.
     has_plain = workload.startswith("debit") and level != "serializable"
     implementations = ["direct", "sql_edition"] + ["plain"] * has_plain
     schedules = SCHEDULES[workload] * (10 if LONG else 1)
-    sh.run(code, workload, level.replace("_", " "), os.environ.get("SEED") or 0, schedules, *implementations)
+    arguments = workload, level.replace("_", " "), os.environ.get("SEED") or 0, schedules, *implementations
+    sh.run(". tests/differential/compare.sh", *arguments)

@@ -2,7 +2,8 @@
 # Tests the distribution with the PGXN client's install, load, check and uninstall commands.
 . tests/package/helpers.sh
 CLIENT=$TARGET/package/pgxnclient
-[ -e "$CLIENT/bin/pgxn" ] || python3 -m pip install --quiet --disable-pip-version-check --target "$CLIENT" pgxnclient==1.3.2
+[ -e "$CLIENT/bin/pgxn" ] ||
+    python3 -m pip install --quiet --disable-pip-version-check --no-compile --target "$CLIENT" pgxnclient==1.3.2
 # These scripts name the interpreter that the package was built with, which may not exist here. If they are not
 # executable, the client runs them with its own interpreter.
 chmod a-x "$CLIENT"/pgxnclient/libexec/*
