@@ -1,6 +1,14 @@
 -- Debits and credits of accounts.
 --
--- fast_paths.sql explains the assignments to "unused".
+-- A call stores a record under its key, and then performs its effect, the UPDATE of the balance. "effects" lists the
+-- keys whose effect is running in this transaction, and is '' outside any effect. A tombstone is what a purge leaves of
+-- a record, so that its key cannot be used again. The errors balance_unchanged and record_missing mean that a trigger,
+-- rule or row security policy has suppressed an UPDATE.
+--
+-- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
+-- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
+-- milliseconds, or NULL for none; its first argument is NULL if the call has no wait_timeout. "unused := f()" is a
+-- faster "PERFORM f()"; see fast_paths.sql.
 
 -- Raises the foreign key violation that an insert into table_name would raise for a missing account.
 CREATE FUNCTION @extschema@.idempotency_no_account(table_name text, account_id int8) RETURNS void
@@ -71,6 +79,7 @@ BEGIN
             PERFORM idempotency_no_account('request_result', account_id);
         END IF;
         response := jsonb_build_object('balance', predicted);
+        -- The scope is NULL, because account_id takes its place. The result is NULL if the key exists by now.
         created_at := idempotency_insert(idempotency_bound(NULL, configured), NULL, 'debit:v1', request_key, request,
                                          response, account_id);
         CONTINUE WHEN created_at IS NULL;
@@ -112,7 +121,8 @@ BEGIN
     RETURN (idempotency_debit(account_id, request_key, amount)).response;
 END $$;
 
--- Like debit_once(), but returns the whole outcome. The contract's retention gives its expires_at.
+-- Like debit_once(), but returns the whole outcome. A debit has the status 200, and is finished when its record is
+-- created, so created_at is also its completion time. The retention in the operation's contract gives expires_at.
 CREATE FUNCTION @extschema@.debit_request(account_id int8, request_key text, amount int8)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
@@ -177,7 +187,8 @@ BEGIN
             END IF;
             RETURN NULL;
         ELSIF NOT (idempotency_is_scope(subscriber) AND idempotency_admit_body(message, NULL)) THEN
-            -- Only a new message must pass these checks.
+            -- Only a new message must pass these checks, so that any stored one can be redelivered. NULL selects the
+            -- default size limit.
             PERFORM idempotency_check_scope('subscriber', subscriber),
                     idempotency_check_body('message', message, NULL, 'Pass a smaller value.');
         END IF;

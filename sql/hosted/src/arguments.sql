@@ -1,6 +1,10 @@
 -- Argument checks. A PL/pgSQL call is expensive, so callers first test an idempotency_is_* condition, which the planner
 -- inlines, and call the function that reports the error only if the condition fails.
+--
+-- A record is identified by its scope (such as a tenant), its operation and its key. An operation's contract is its row
+-- of settings in operation_contract, in which NULL selects a default.
 
+-- Whether a key, message ID or other name is neither NULL, empty nor too long.
 CREATE FUNCTION @extschema@.idempotency_is_name(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (name <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
@@ -10,6 +14,8 @@ CREATE FUNCTION @extschema@.idempotency_is_scope(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (ltrim(name, E' \t\n\f\r') <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
 
+-- Whether an operation is that of debit_once(), consume_once() or accept_message(). These have dedicated tables, and
+-- need no contract.
 CREATE FUNCTION @extschema@.idempotency_is_built_in(operation text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN operation = ANY ('{debit:v1,consume:v1,accept:v1}');
@@ -114,6 +120,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Whether a value is an HTTP status. NULL is not.
 CREATE FUNCTION @extschema@.idempotency_is_status(http_status int4) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (http_status BETWEEN 100 AND 599) IS TRUE;
@@ -127,6 +134,7 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises an error that names the argument if an array has more than one dimension. NULL is valid.
 CREATE FUNCTION @extschema@.idempotency_check_dimensions(argument text, elements anyarray) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN

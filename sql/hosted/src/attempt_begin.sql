@@ -1,7 +1,17 @@
 -- Beginning and taking over attempts.
 --
--- attempt_store.sql defines "owner", "unsettled" and the special values of a record. fast_paths.sql explains the
--- assignments to "unused".
+-- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
+-- number, a token that identifies its worker, and a lease during which no other run may start. A released attempt has
+-- no worker, and the lease -infinity. The history lists an attempt's events. The provider key is the idempotency key
+-- that every run sends to the provider. In function and argument names, "owner" is the current worker.
+--
+-- The column comparison is set only if the extension stored the record with rules for comparing requests. This edition
+-- cannot apply them, so it rejects such a record instead of replaying it.
+--
+-- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
+-- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
+-- milliseconds, or NULL for none; its first argument is NULL if the call has no wait_timeout. "unused := f()" is a
+-- faster "PERFORM f()"; see fast_paths.sql.
 
 -- Decides whether a run of the released attempt r may have called the provider. If so, returns the time since which the
 -- outcome has been unknown, which is that of the latest history entry. Otherwise returns NULL.
@@ -40,10 +50,12 @@ BEGIN
             RETURN true;
         END IF;
     ELSIF (r.token IS NOT NULL AND r.lease_until <= clock_timestamp()) IS NOT TRUE THEN
-        -- The record was modified outside these functions.
+        -- An attempt that was not released must have a token and an expired lease here. This record was modified
+        -- outside these functions, so another run is not known to be safe.
         RETURN false;
     END IF;
-    -- The provider may have acted. repeatable_for counts from the time at which the current provider key was issued.
+    -- The provider may have acted. If repeatable_for is set, the provider recognizes a provider key only for that
+    -- period, so the current key must have been issued within it.
     RETURN contract.repeatable IS TRUE
        AND (contract.repeatable_for IS NULL OR @extschema@.idempotency_before(contract.repeatable_for) < (
         SELECT COALESCE(max(h.happened_at), r.created_at)
@@ -75,6 +87,7 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF idempotency_may_repeat(r, contract) THEN
         PERFORM idempotency_require_unused(r.scope, r.operation, r.request_key, token) WHERE token IS NOT NULL;
+        -- Keep an existing provider key, so that the provider recognizes the request.
         r.provider_key := COALESCE(r.provider_key,
                                    idempotency_provider_key(bound, r.scope, r.operation, r.request_key));
         -- The number stops at the largest int4 instead of overflowing.
@@ -137,7 +150,7 @@ BEGIN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         IF NOT FOUND THEN
-            -- The key is new.
+            -- Case 1: the key is new.
             IF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
                                                 contract.max_key_bytes, contract.max_request_bytes) THEN
                 PERFORM idempotency_check_first_call(operation, request_key, request, contract);
@@ -147,15 +160,16 @@ BEGIN
             provider_key := idempotency_provider_key(wait_ms, scope, operation, request_key);
             new_token := COALESCE(token, gen_random_uuid());
             lease_until := idempotency_lease_end(lease, contract.lease);
+            -- The caller's token is checked even for a new record, because a deleted one may have left its history.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, request,
                 lease_until => lease_until, token => new_token, provider_key => provider_key);
             CONTINUE WHEN created_at IS NULL;
             IF token IS NOT NULL THEN
                 unused := idempotency_require_unused(scope, operation, request_key, token);
             END IF;
-            -- Without reconciliation, the run is noted in a setting instead of the history. Each call copies that
-            -- setting, so once it has reached 32 kB, which takes hundreds of attempts in one transaction, the history
-            -- is used.
+            -- Note the run, so that this transaction cannot finish it before the record is committed. If the contract
+            -- has "reconcile": false, a setting replaces the history entry. Each call copies that setting, so once it
+            -- has reached 32 kB, which takes hundreds of attempts in one transaction, the history is used.
             IF NOT contract.reconcile AND octet_length(idempotency_local('acquired')) < 32768 THEN
                 unused := idempotency_note_acquired(idempotency_run(scope, operation, request_key, new_token));
             ELSE
@@ -164,14 +178,15 @@ BEGIN
             END IF;
             unused := idempotency_commit_synchronously();
             unused := idempotency_set_current(scope, operation, request_key, 1);
-            -- If the insert waited for a transaction that rolled back, restart the lease so that the wait does not
-            -- shorten it.
+            -- An insert that took over 100 ms has probably waited for a transaction that rolled back. Restart the
+            -- lease, so that the wait does not shorten it.
             IF clock_timestamp() > created_at + interval '100 ms' THEN
                 lease_until := idempotency_lease_end(lease, contract.lease);
                 UPDATE idempotency_record AS i SET lease_until = lease_until
                  WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
                 PERFORM idempotency_error('serialization') WHERE NOT FOUND;
             END IF;
+            -- This is run 1. The NULLs are the columns for a result, for retry_after and for a checkpoint.
             RETURN ROW(scope, operation, request_key, 'acquired', false, NULL, NULL, NULL, NULL, NULL, NULL, created_at,
                        NULL, NULL, new_token, 1, lease_until, NULL, NULL, NULL, provider_key,
                        request)::idempotency_attempt;
@@ -183,8 +198,8 @@ BEGIN
             PERFORM idempotency_error('own_effect');
         END IF;
 
-        -- A caller that will change the record locks it. Any other caller only waits for a concurrent change, which a
-        -- nonzero xmax indicates, and keeps no lock that would block the worker.
+        -- Case 3. A caller that will change the record locks it. Any other caller only waits once for a concurrent
+        -- change, which a nonzero xmax indicates, and keeps no lock that would block the worker.
         would_change := r.state = 'pending'
             AND (r.token = token OR idempotency_reported_state(r.state, r.lease_until) <> 'in_progress') IS TRUE;
         IF r.state IN ('pending', 'unknown') AND NOT is_locked AND (would_change OR has_waited IS NULL AND EXISTS (
@@ -195,13 +210,15 @@ BEGIN
             -- Read the record again, because it may have changed during the wait.
             CONTINUE WHEN is_locked IS NOT NULL;
         END IF;
-        -- Reject a different request, an abandoned key and a tombstone.
+        -- Reject a different request, an abandoned or purged key, and a record with comparison rules.
         PERFORM idempotency_check_retry(r, request);
         IF (would_change AND is_locked) IS NOT TRUE THEN
+            -- Case 4. The attempt is unfinished, so no retention applies yet.
             RETURN idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'in_progress' ELSE r.state END,
                                               replayed => false, retention => NULL, is_owner => false);
         ELSIF r.token = token THEN
-            -- The current worker is retrying a call whose result it did not receive.
+            -- Case 5: the current worker is retrying a call whose result it did not receive. That call's commit may not
+            -- be durable yet, and a synchronous commit makes it so.
             r.provider_key := COALESCE(r.provider_key,
                                        idempotency_provider_key(wait_ms, scope, operation, request_key));
             r.lease_until := idempotency_lease_end(lease, contract.lease);
@@ -225,6 +242,7 @@ BEGIN
     IF max_rows NOT BETWEEN 1 AND @max_claimed@ THEN
         PERFORM idempotency_error('max_rows_out_of_range', max_rows::text);
     ELSIF idempotency_is_built_in(operation) THEN
+        -- Debits, credits and messages have no attempts.
         PERFORM idempotency_error('built_in_attempt', operation);
     ELSIF operation IS NOT NULL THEN
         PERFORM idempotency_check_operation(operation);
@@ -248,7 +266,7 @@ BEGIN
     FOR r IN SELECT * FROM idempotency_record AS i
               WHERE i.state = 'pending' AND i.lease_until <= started_at
                 AND (operation IS NULL OR i.operation = operation)
-              -- Expired leases come before released attempts, whose lease is -infinity.
+              -- Released attempts, whose lease is -infinity, come last, so that they cannot crowd out expired leases.
               ORDER BY i.lease_until = '-infinity', i.lease_until, i.attempt LIMIT max_rows FOR UPDATE SKIP LOCKED
     LOOP
         -- Only the extension stores comparison options. The record may then lack part of its request.
@@ -256,6 +274,7 @@ BEGIN
             PERFORM idempotency_error('unsupported_record');
         END IF;
         SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = r.operation;
+        -- The NULL token gives each run a random one.
         r := idempotency_take_over(r, contract, lease, NULL, idempotency_bound(NULL, contract.wait_timeout));
         RETURN NEXT idempotency_attempt_result(r, CASE r.state WHEN 'pending' THEN 'acquired' ELSE r.state END,
                                                replayed => false, retention => NULL, is_owner => r.state = 'pending');

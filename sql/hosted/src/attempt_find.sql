@@ -1,6 +1,12 @@
 -- Finding and abandoning attempts.
 --
--- attempt_store.sql defines "owner" and the special values of a record.
+-- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
+-- token that identifies its worker, and a lease during which no other run may start. A worker can save its progress as
+-- a checkpoint (recovery_point and recovery_data), and can release the attempt if it has done nothing.
+--
+-- The access levels use, read, support and operate are what grant_idempotency() gives a role. A function that
+-- "runs as the owner" has the privileges of the tables' owner; see access.sql. The argument is_owner is unrelated: it
+-- includes the columns that are meant for the current worker.
 
 -- Implements find_attempt() for one access level. Returns the key's attempt, or no row, with NULL in the columns that
 -- the level may not see:
@@ -25,7 +31,8 @@ BEGIN
     SELECT * INTO r FROM idempotency_record AS i
      WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
     IF FOUND THEN
-        -- Build the complete result, with the state that find_request() would report, and then hide columns.
+        -- Build the complete result, with the state that find_request() would report, and then hide columns. Only the
+        -- state and replayed are taken from outcome, so it needs no retention.
         outcome := idempotency_outcome_of(r, NULL);
         result := idempotency_attempt_result(r, outcome.state, outcome.replayed, contract.retention, is_owner => true);
         result.request := CASE WHEN access IN ('support', 'operate') THEN r.request END;
@@ -120,6 +127,7 @@ DECLARE
     state text;
     outcome idempotency_outcome;
 BEGIN
+    -- The NULL token matches any worker's.
     r := idempotency_locked_attempt(bound, scope, operation, request_key, NULL);
     state := idempotency_reported_state(r.state, r.lease_until);
     -- The result, unless a branch below has another.
@@ -131,6 +139,8 @@ BEGIN
     ELSIF state = 'in_progress' THEN
         PERFORM idempotency_error('live_attempt');
     ELSIF r.attempt IS NULL AND r.lease_until IS NULL THEN
+        -- Without a run number or a lease, this is a reservation that was committed without its response. Only an
+        -- operator can find out whether its effect happened.
         PERFORM idempotency_error('committed_pending');
     ELSIF state = 'released' AND r.recovery_point IS NULL AND (
         -- Every worker has released the attempt, and the history lists all of its runs.

@@ -1,7 +1,16 @@
 -- The functions for an attempt's worker, and reconcile_attempt() for an operator.
 --
--- attempt_store.sql defines "owner", "unsettled" and the special values of a record. fast_paths.sql explains the
--- assignments to "unused".
+-- An attempt is a record that is committed before a worker calls an external provider. Each run has a token that
+-- identifies its worker (the "owner" in names), and a lease during which no other run may start. An attempt is
+-- unfinished while its state is pending or unknown. A released attempt is pending without a worker. recovery_point and
+-- recovery_data are its checkpoint. A transient status is one that the operation's contract lists as not final.
+--
+-- A run that calls the provider must be committed first, or a crash could lose the record of that call.
+-- idempotency_require_durable() checks that, and is needed only if this transaction has acquired some attempt. An
+-- attempt is "unsettled" if a run may have called the provider and its outcome is unknown.
+--
+-- idempotency_bound() returns the timeout for lock waits in milliseconds, or NULL for none; its first argument is NULL
+-- if the call has no wait_timeout. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Checks the arguments that all functions for an attempt's worker share, and returns the operation's contract.
 CREATE FUNCTION @extschema@.idempotency_owner_contract(
@@ -113,6 +122,7 @@ DECLARE
     unused text;
 BEGIN
     IF r.state NOT IN ('pending', 'unknown') THEN
+        -- A record with a SQLSTATE stores an error that an effect raised, which no result of an attempt can equal.
         IF (r.state, r.response, r.http_status) IS DISTINCT FROM (state, response, http_status)
            OR r.sqlstate IS NOT NULL THEN
             PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, 'ended_differently');
@@ -165,6 +175,8 @@ BEGIN
                                     replayed => r.state = state, retention => contract.retention);
 END $$;
 
+-- Finishes the attempt of the worker that holds token with a refusal: a final failure, such as a declined card, which
+-- retries receive instead of starting another run.
 CREATE FUNCTION @extschema@.refuse_attempt(
     scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_attempt
@@ -242,6 +254,7 @@ BEGIN
     RETURN idempotency_owner_result(r, 'released');
 END $$;
 
+-- Ends a run that certainly did nothing, so that the next caller can take the attempt over. The token becomes invalid.
 CREATE FUNCTION @extschema@.release_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -250,6 +263,8 @@ BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'released', note);
 END $$;
 
+-- Ends a run in which the provider may have acted, so that the next caller can send the request again with the same
+-- provider key. The contract must declare the operation repeatable. The token becomes invalid.
 CREATE FUNCTION @extschema@.retry_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -303,16 +318,18 @@ BEGIN
     http_status := COALESCE(http_status, CASE verdict WHEN 'refused' THEN 422 ELSE 200 END);
     PERFORM idempotency_check_note(note), idempotency_require('note', note), idempotency_check_status(http_status);
     IF idempotency_is_held(scope, operation, request_key) THEN
+        -- The key is no attempt, but a reservation or a running effect of this transaction.
         PERFORM idempotency_error('own_effect');
     END IF;
 
     wait_ms := idempotency_bound(NULL, contract.wait_timeout);
+    -- An operator holds no token, and NULL matches any.
     r := idempotency_locked_attempt(wait_ms, scope, operation, request_key, NULL);
     state := idempotency_reported_state(r.state, r.lease_until);
     -- Safely released: no run can have called the provider, except those that a verdict retry has already covered.
     is_safely_released := state = 'released' AND idempotency_unsettled_from(r) IS NULL;
     SELECT (array_agg(h.token ORDER BY h.happened_at DESC) FILTER (WHERE h.event IN ('begun', 'taken_over')))[1],
-           -- The number 0 stands for a record without a numbered run; see attempt_store.sql.
+           -- The number 0 stands for a record that no run began, as after a manual INSERT.
            bool_or(h.event = 'reconciled_retry' AND h.attempt = r.attempt AND h.attempt > 0),
            min(h.event) FILTER (WHERE h.entry_id = expected_token AND h.attempt = r.attempt)
       INTO last_token, has_retry_verdict, expected_event FROM idempotency_history(scope, operation, request_key) AS h;
@@ -332,7 +349,8 @@ BEGIN
 
     IF state = 'in_progress' THEN
         PERFORM idempotency_error('lease_running');
-    -- If two operators reconcile the same attempt, the second must have seen the first one's verdict.
+    -- Another operator has already given the verdict retry. Only a final verdict can replace it, and only with
+    -- expected_token, which proves that this operator has seen the first verdict.
     ELSIF is_safely_released AND has_retry_verdict AND (verdict = 'retry' OR expected_token IS NULL) THEN
         PERFORM idempotency_error('has_verdict');
     ELSIF is_safely_released AND verdict = 'retry' AND new_provider_key IS NOT TRUE THEN
@@ -340,7 +358,7 @@ BEGIN
         PERFORM idempotency_error('was_released');
     ELSIF verdict = 'abandoned' AND r.state IN ('pending', 'unknown')
           AND NOT (is_safely_released AND r.recovery_point IS NULL) THEN
-        -- Only an attempt that has certainly done nothing can be abandoned.
+        -- Only an attempt that has certainly done nothing can be abandoned, and a checkpoint shows progress.
         PERFORM idempotency_error('may_have_acted');
     ELSIF verdict <> 'retry' THEN
         -- The verdict is final. An abandoned attempt has no status.
@@ -349,10 +367,11 @@ BEGIN
                                           verdict, replayed => r.state = verdict, retention => contract.retention,
                                           is_owner => true);
     ELSIF r.state NOT IN ('pending', 'unknown') THEN
+        -- The verdict is retry, but a finished attempt cannot run again.
         PERFORM idempotency_key_error(scope, operation, request_key, 'ended_differently');
     END IF;
 
-    -- The verdict is retry, so release the attempt.
+    -- The verdict is retry, so release the attempt. A new provider key is derived from the old one, if there is any.
     IF new_provider_key OR r.provider_key IS NULL THEN
         r.provider_key := idempotency_provider_key(wait_ms, scope, operation, request_key, r.provider_key);
     END IF;
@@ -362,6 +381,7 @@ BEGIN
     r.lease_until := '-infinity';
     PERFORM idempotency_store_attempt(r, 'reconciled_retry', note, old_token);
     IF new_provider_key THEN
+        -- The contract's repeatable_for now counts from this entry, which belongs to no token.
         PERFORM idempotency_add_history(scope, operation, request_key, r.attempt, 'provider_key_replaced', NULL);
     END IF;
     RETURN idempotency_attempt_result(r, 'released', replayed => false, retention => NULL, is_owner => true);

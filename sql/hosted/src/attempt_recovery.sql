@@ -1,6 +1,9 @@
 -- Runs that end without a response, and what later runs and recovery jobs need to know about them.
 --
--- attempt_store.sql defines "owner", "unsettled" and the special values of a record.
+-- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
+-- token that identifies its worker (the "owner" in names). The operation's contract can declare it repeatable, which
+-- means safe to run twice, and can list transient statuses, which are not final. An attempt is "unsettled" if a run may
+-- have called the provider and its outcome is unknown. To reconcile it is to find out and record the outcome.
 
 -- A worker calls this when its run has failed and the provider may have acted, as after a timeout. If the operation is
 -- repeatable, a pending attempt is released for another run. Otherwise it is marked as unknown. Returns the new state.
@@ -14,7 +17,8 @@ DECLARE
     r @extschema@.idempotency_record;
 BEGIN
     PERFORM idempotency_check_note(note);
-    -- A status that is not transient is a result for the caller to store, so change nothing and return NULL.
+    -- http_status is NULL if the provider did not respond. A status that is not transient is a result for the caller to
+    -- store, so change nothing and return NULL.
     IF http_status IS NOT NULL AND (http_status = ANY (contract.transient_statuses)) IS NOT TRUE THEN
         PERFORM idempotency_check_status(http_status);
         RETURN;
@@ -54,7 +58,8 @@ BEGIN
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;
 
--- Returns the setting reconcile of an operation, which is true unless its contract sets it to false.
+-- Whether an unfinished attempt of this operation is kept until it is reconciled, instead of being purged. That is so
+-- unless the contract has "reconcile": false.
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE plpgsql @as_owner@ AS $$
 #variable_conflict use_variable

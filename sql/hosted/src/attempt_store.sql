@@ -1,13 +1,17 @@
 -- Reading and changing the records of attempts. A record is changed only while its row is locked.
 --
--- In the released names of the attempt functions, "owner" is the worker that holds the current token, not the role that
--- owns the tables. An attempt is "unsettled" if a run may have called the provider and its outcome is unknown.
+-- An attempt is a record that is committed before a worker calls an external provider. Each run has a token that
+-- identifies its worker, and a lease during which no other run may start. In the names of the attempt functions,
+-- "owner" is the worker that holds the current token, not the role that owns the tables. An attempt is "unsettled" if a
+-- run may have called the provider and its outcome is unknown. An operation's contract holds its settings.
 --
 -- The column attempt numbers the runs from 1, and is NULL for a reservation or an effect. If a record without a number
 -- is changed as an attempt, as after a manual INSERT, it gets 0, which results report as NULL. A lease_until of
--- -infinity marks a released attempt.
+-- -infinity marks a released attempt, which has no worker.
 --
--- fast_paths.sql explains the assignments to "unused".
+-- "SET lock_timeout = 0" only makes the server restore that setting on return; idempotency_limit_wait() sets the real
+-- timeout. "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents
+-- an endless loop: after it, the call fails with 40001. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Adds an event to the history of an attempt, with the session's roles and application name.
 CREATE FUNCTION @extschema@.idempotency_add_history(
@@ -21,6 +25,7 @@ BEGIN
             idempotency_session_role(), idempotency_login_role(), current_setting('application_name'));
 END $$;
 
+-- Returns the history entries of a key's attempt, in no particular order.
 CREATE FUNCTION @extschema@.idempotency_history(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_attempt_history
 LANGUAGE sql STABLE AS $$
@@ -39,7 +44,8 @@ RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
 -- 1. If the first run omitted its history entry begun, and that entry is now needed, add it.
 -- 2. Update the record.
 -- 3. Add event to the history, unless it is NULL. If the change clears the token, the entry gets old_token.
--- 4. After an event, or for any state other than pending, make the transaction commit synchronously.
+-- 4. After an event, or for any state other than pending, make the transaction commit synchronously, because the caller
+--    acts on the change outside the database.
 --
 -- The result has no meaning, and only lets the caller use an assignment.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
@@ -132,7 +138,8 @@ DECLARE
     may_change bool;
     is_locked bool;
 BEGIN
-    -- First try to lock the row without waiting, which usually succeeds and needs no subtransaction.
+    -- First try to lock the row without waiting, which usually succeeds and needs no subtransaction. A read-only
+    -- transaction cannot lock rows. Above READ COMMITTED the lock can fail, which idempotency_lock_attempt() handles.
     IF NOT (has_one_snapshot OR is_read_only) THEN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
@@ -203,6 +210,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     secret uuid;
 BEGIN
+    -- only_one is the primary key of the table's single row, and is always true.
     SELECT s.secret INTO secret FROM idempotency_provider_secret AS s WHERE s.only_one;
     IF NOT FOUND THEN
         secret := idempotency_create_secret(current_setting('lock_timeout'), bound);
@@ -233,6 +241,7 @@ BEGIN
                -- retry_after
                CASE WHEN state = 'in_progress' THEN idempotency_time_until(r.lease_until) END,
                r.recovery_point, r.recovery_data, r.provider_key,
+               -- Only a worker that is to perform the request receives it.
                CASE WHEN state = 'acquired' THEN r.request END)::idempotency_attempt;
 END $$;
 

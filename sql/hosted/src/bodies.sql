@@ -1,7 +1,7 @@
--- Size and depth limits of requests, responses and messages, and the paths at which two of them differ. A
--- max_bytes of NULL means the default.
+-- Size and depth limits of requests, responses and messages, and the paths at which two of them differ. A "body" is any
+-- of these values. max_bytes is the size limit from the operation's contract, or NULL for the default.
 --
--- fast_paths.sql explains the assignments to "unused".
+-- "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- The uncompressed size of a value in bytes. Extracting the empty path decompresses a value that comes from a table.
 CREATE FUNCTION @extschema@.idempotency_size(body jsonb) RETURNS int4
@@ -161,7 +161,8 @@ CREATE FUNCTION @extschema@.idempotency_differences(stored jsonb, given jsonb, r
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
     found text[] := '{}';
-    -- The stack: n pairs of a stored (old) and a given (new) value, each with its path.
+    -- The stack: n pairs of a stored (old) and a given (new) value, each with its path. It starts with the arguments,
+    -- or is empty if they are equal.
     paths text[] := ARRAY[root];
     olds jsonb[] := ARRAY[stored];
     news jsonb[] := ARRAY[given];
@@ -262,7 +263,8 @@ RETURN @extschema@.idempotency_error('mismatch',
          ELSE format('Differing paths: %s%s.', array_to_string(paths[1:@max_differences@], ', '),
                      CASE WHEN cardinality(paths) >= @max_differences@ THEN ', and possibly more' END) END);
 
--- The paths to report when a retry's value differs from the stored one. They are omitted for an oversized value.
+-- The paths to report when a retry's value differs from the stored one. The list is empty if no value is stored, or if
+-- the given one is above the default size limit, which bounds the cost of the search.
 CREATE FUNCTION @extschema@.idempotency_mismatch_paths(stored jsonb, given jsonb) RETURNS text[]
 LANGUAGE sql
 RETURN CASE WHEN stored IS NOT NULL AND @extschema@.idempotency_size(given) <= @default_body_bytes@

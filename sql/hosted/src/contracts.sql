@@ -1,4 +1,6 @@
--- Contracts in the SQL edition. Their table and the functions that write it are shared with the extension.
+-- Contracts in the SQL edition. A contract is the row of operation_contract that holds an operation's settings, such as
+-- how long its records are kept (the retention). That table and the functions that write it are shared with the
+-- extension.
 
 -- The default settings of a contract, which must match src/contract.rs.
 CREATE FUNCTION @extschema@.idempotency_contract_defaults() RETURNS jsonb

@@ -1,5 +1,10 @@
--- run_once() and run_sql_once(). An effect runs with the caller's privileges and search_path, so the functions that
--- enclose it have no SET clause and qualify every name.
+-- run_once() and run_sql_once(). Their effect is the caller's function or statement, which must run once per key. It
+-- runs with the caller's privileges and search_path, so the functions that enclose it have no SET clause and qualify
+-- every name.
+--
+-- The operation's contract holds its settings. With save_refusals, certain errors of the effect are stored as a
+-- refusal, which retries receive. A status in transient_statuses is not final: the effect is rolled back, and the key
+-- is free again.
 
 -- The first step of run_once() and run_sql_once(): acquires the key, or returns the stored outcome. It also returns the
 -- contract, which the caller may not read itself. Only this step and idempotency_end_effect() run as the owner, so that
@@ -16,7 +21,7 @@ BEGIN
     END IF;
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     IF request_key IS NULL AND NOT contract.key_required THEN
-        -- The contract allows a call without a key, whose effect runs without a record.
+        -- The contract allows a call without a key, whose effect runs without a record, and so has no creation time.
         PERFORM idempotency_check_scope('scope', scope), idempotency_require('request', request),
                 idempotency_check_first_call(operation, NULL, request, contract);
         outcome := idempotency_result('acquired', false, NULL);
@@ -78,6 +83,8 @@ BEGIN
         -- A SQLSTATE such as PT402 names the refusal's HTTP status. Any other refusal gets 422.
         http_status := COALESCE(substring(code COLLATE "C" FROM '^PT([1-5][0-9][0-9])$')::int4, 422);
         texts := array_replace(texts, '', NULL);
+        -- The record gets shortened texts, but this call returns them in full. The lower limit keeps a small
+        -- max_response_bytes from cutting an ordinary message.
         stored := idempotency_truncate(texts,
             GREATEST(LEAST(contract.max_response_bytes, @max_refusal_bytes@), @min_refusal_bytes@));
     ELSIF response -> '$http_status' IS NOT NULL THEN
@@ -94,7 +101,8 @@ BEGIN
                 idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
     -- Any role with access use can call this function directly, so both statements change only a pending record that
-    -- this transaction wrote. The conditions on token and provider_key exclude a running attempt.
+    -- this transaction wrote. The conditions on token and provider_key exclude a running attempt, which has both. The
+    -- plain comparison of xmin is a shortcut for a record that was written outside any subtransaction.
     IF http_status = ANY (contract.transient_statuses) THEN
         state := 'released';
         DELETE FROM idempotency_record AS i
@@ -112,6 +120,7 @@ BEGIN
         RETURNING i.created_at, i.completed_at INTO created_at, completed_at;
     END IF;
     IF request_key IS NULL THEN
+        -- Nothing was stored, so the outcome has no expires_at.
         contract.retention := NULL;
     ELSIF FOUND THEN
         -- Remove the last line, which is this effect's entry.
@@ -301,6 +310,7 @@ BEGIN
     IF (begun.outcome).replayed THEN
         RETURN begun.outcome;
     ELSIF (begun.contract).save_refusals IS NOT TRUE AND (begun.contract).transient_statuses IS NULL THEN
+        -- Neither a refusal nor a transient status is possible, so no subtransaction is needed.
         response := @extschema@.idempotency_call(effect, command, request);
         RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, response, http_status);
     END IF;
@@ -314,6 +324,7 @@ BEGIN
             RAISE SQLSTATE 'IDM01';
         END IF;
         RETURN outcome;
+    -- OTHERS does not cover a failed ASSERT, which a contract may list as a refusal.
     EXCEPTION WHEN OTHERS OR assert_failure THEN
         GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME, detail = PG_EXCEPTION_DETAIL, hint = PG_EXCEPTION_HINT;
         IF outcome.state OPERATOR(pg_catalog.=) 'released' THEN
@@ -322,6 +333,7 @@ BEGIN
                                                       http_status);
         -- response is NULL only if the effect itself raised the error, since idempotency_call() never returns NULL.
         ELSIF response IS NULL AND @extschema@.idempotency_is_refusal(begun.contract, SQLSTATE, reason, SQLERRM) THEN
+            -- A refusal has no response, and its status is derived from the SQLSTATE.
             RETURN @extschema@.idempotency_end_effect(scope, operation, request_key, begun.contract, NULL, NULL,
                                                       SQLSTATE, ARRAY[SQLERRM, detail, hint]);
         END IF;
@@ -329,6 +341,8 @@ BEGIN
     END;
 END $$;
 
+-- Calls effect(request) once per key, in the caller's transaction, and stores its result as the response. A retry
+-- returns the stored response without calling the function. The NULL is the command, which only run_sql_once() has.
 CREATE FUNCTION @extschema@.run_once(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
@@ -341,6 +355,9 @@ BEGIN
     RETURN @extschema@.idempotency_run(scope, operation, request_key, request, effect, NULL, http_status, wait_timeout);
 END $$;
 
+-- Executes the SQL statement command once per key, in the caller's transaction, with the request as $1. The first
+-- column of its last row is stored as the response, which a retry returns without executing the statement. The NULL is
+-- the effect function, which only run_once() has.
 CREATE FUNCTION @extschema@.run_sql_once(
     scope text, operation text, request_key text, request jsonb, command text, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL

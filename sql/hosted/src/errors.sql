@@ -22,8 +22,8 @@ BEGIN
         HINT = format(fields[5], VARIADIC arguments);
 END $$;
 
--- Raises an error that has no values. It is declared as returning text, so that a query can call it in a CASE
--- expression.
+-- Raises an error that has no values. The NULL is a placeholder, because a VARIADIC parameter needs an argument. The
+-- function is declared as returning text, so that a query can call it in a CASE expression.
 CREATE FUNCTION @extschema@.idempotency_error(name text) RETURNS text
 LANGUAGE sql
 RETURN @extschema@.idempotency_error(name, NULL::text);

@@ -1,4 +1,9 @@
 -- Granting and revoking access levels; see access.sql.
+--
+-- An access level (use, read, support or operate) is a set of privileges on routines and views, which
+-- grant_idempotency() gives a role. A privilege is "stray", and gives no access, if it may have another origin: default
+-- privileges, or a "wholesale" grant to PUBLIC or on all functions of the schema. A wholesale grant is detected by the
+-- privilege on the "sentinel", grant_idempotency() itself, which no level includes.
 
 -- Lists what each access level may use, with one row for each level and object. object has the syntax of DROP, such as
 -- 'VIEW idempotency_keys', and privilege is the text for GRANT, such as 'SELECT ON idempotency_keys'.
@@ -176,7 +181,8 @@ BEGIN
     PERFORM idempotency_complete_grants('{}');
 END $$;
 
--- Runs a list of commands, like the extension's idempotency_execute(), but with this schema on the search_path.
+-- Runs a list of commands, like the extension's idempotency_execute(), but with this schema on the search_path. It is
+-- STRICT, so that the NULL from an array_agg() of no rows runs nothing.
 CREATE FUNCTION @extschema@.idempotency_execute(commands text[]) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path FROM CURRENT AS $$
 BEGIN
@@ -247,6 +253,7 @@ LANGUAGE plpgsql COST 1000 SET search_path FROM CURRENT AS $$
 BEGIN
     -- NULL is valid here, so the check gets a valid level in its place.
     PERFORM idempotency_begin_grant(role, COALESCE(access, 'use'));
+    -- EXCEPT keeps the privileges of the role's other levels. If access is NULL, its second query has no rows.
     PERFORM idempotency_execute(array_agg(format('REVOKE %s FROM %s', r.privilege, role)))
        FROM (SELECT p.privilege FROM idempotency_privilege() AS p WHERE access IS NULL OR p.access = access
              EXCEPT

@@ -1,8 +1,9 @@
 -- Acquiring a key. The primary key arbitrates: only the call that inserts the record performs the effect. The insert
 -- waits for a transaction that holds the key, and lock_timeout limits that wait.
 --
--- In the released names of functions and arguments, "bound" is that timeout in milliseconds, or NULL for no timeout.
--- The argument caller_timeout is the caller's lock_timeout, which a function's SET clause would otherwise hide.
+-- In the names of functions and arguments, "bound" is that timeout in milliseconds, or NULL for no timeout. A longer
+-- wait for the key raises "in progress" (55P03). The argument caller_timeout is the caller's lock_timeout, which a
+-- function's SET clause would otherwise hide.
 --
 -- Throughout this edition, "FOR round IN 1..100" repeats a call that has lost a race with another transaction, and the
 -- call fails with 40001 after the last round. That is the extension's MAX_TRIES, in src/once/perform.rs. The private
@@ -36,7 +37,8 @@ END $$;
 -- The longest wait for a key in milliseconds, or NULL for no limit. It is taken from the call's argument, or else from
 -- the contract's setting (configured), or else from idempotency.wait_timeout.
 --
--- Routes pass 0, so that case needs no PL/pgSQL call. It becomes 1 ms, because a lock_timeout of 0 means no limit.
+-- The HTTP routes of the client packages pass 0, so that case needs no PL/pgSQL call. It becomes 1 ms, because a
+-- lock_timeout of 0 means no limit.
 CREATE FUNCTION @extschema@.idempotency_bound(argument interval, configured interval) RETURNS int4
 LANGUAGE sql
 RETURN CASE WHEN date_part('epoch', argument) = 0 THEN 1
@@ -144,6 +146,7 @@ BEGIN
     LOOP
         BEGIN
             is_limited := idempotency_limit_wait(bound, caller_timeout);
+            -- The timeout is set now, so the NULL bound makes that function insert directly.
             RETURN idempotency_insert(NULL, scope, operation, request_key, request, extra, account_id, amount,
                                       lease_until, token, provider_key);
         EXCEPTION WHEN lock_not_available THEN
@@ -151,6 +154,7 @@ BEGIN
             bound := CASE WHEN is_limited THEN idempotency_next_bound(bound, started_at, context,
                 CASE operation WHEN 'debit:v1' THEN 'request_result' WHEN 'consume:v1' THEN 'processed_message'
                                WHEN 'accept:v1' THEN 'accepted_message' ELSE 'idempotency_record' END) END;
+            -- NULL means that the error is due to the caller's lock_timeout or to a NOWAIT, so it passes through.
             IF bound IS NULL THEN
                 RAISE;
             END IF;
@@ -168,6 +172,7 @@ CREATE FUNCTION @extschema@.idempotency_probe(
 ) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
+    -- The row is rolled back, so it needs no request.
     PERFORM idempotency_insert(bound, scope, operation, request_key, NULL, account_id => account_id);
     RAISE SQLSTATE 'IDM01';
 EXCEPTION WHEN SQLSTATE 'IDM01' OR foreign_key_violation THEN

@@ -1,6 +1,12 @@
 -- Accepting messages by ID.
 --
--- fast_paths.sql explains the assignments to "unused".
+-- A subscriber, the name of a message handler, accepts each ID once. An ID is abandoned if abandon_request() canceled
+-- it before it arrived. It is gone if a purge has left only a tombstone of its record. The contract of the operation
+-- accept:v1 holds the settings for all subscribers.
+--
+-- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
+-- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
+-- milliseconds, or NULL for none. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Classifies a message whose ID already has a record as duplicate, mismatch, abandoned or gone. stored and comparison
 -- are the record's columns message and comparison. The latter says what kind of record it is:
@@ -35,7 +41,8 @@ DECLARE
     max_bytes integer;
 BEGIN
     IF NOT (idempotency_is_scope(subscriber) AND idempotency_is_name(message_id)) OR wait_timeout < '0' THEN
-        -- One of these calls raises the error. idempotency_bound() does so for a negative timeout.
+        -- One of these calls raises the error. idempotency_bound() does so for a negative timeout, for which it needs
+        -- no setting from the contract.
         PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_name('message_id', message_id),
                 idempotency_bound(wait_timeout, NULL);
     END IF;
@@ -48,7 +55,7 @@ BEGIN
                 RETURN false;
             END IF;
             PERFORM idempotency_key_error(subscriber, 'accept:v1', message_id, verdict,
-                -- For a mismatch, the paths that differ.
+                -- For a mismatch, the paths that differ. If one of the two messages is NULL, the whole message differs.
                 CASE WHEN verdict <> 'mismatch' THEN NULL
                      WHEN stored IS NULL OR message IS NULL THEN '{/message}'
                      ELSE idempotency_mismatch_paths(stored, message) END);
@@ -132,6 +139,7 @@ DECLARE
     inserted pg_catalog.text[];
     -- The IDs that this call has inserted in any round. A later round finds their records, but they are not duplicates.
     accepted pg_catalog.text[];
+    -- Compress large messages with lz4 when they are inserted below.
     unused pg_catalog.text := idempotency_use_lz4();
 BEGIN
     PERFORM idempotency_check_scope('subscriber', subscriber), idempotency_check_batch('message_ids', message_ids),

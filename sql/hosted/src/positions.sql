@@ -1,4 +1,9 @@
--- Accepting messages by their position in a stream.
+-- Accepting messages by their position in a stream, such as an offset in a Kafka partition. Only the last accepted
+-- position is stored for each subscriber and stream, and a message at or below it is a redelivery.
+--
+-- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
+-- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
+-- milliseconds, or NULL for none, from the call's wait_timeout and from that in the contract of accept:v1.
 
 -- Stores last as a stream's position, after the caller has accepted positions from first to last. Returns false and
 -- changes nothing if the stored position is already at or above first, because a concurrent call has advanced it. The
@@ -28,6 +33,7 @@ LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
     is_limited bool := idempotency_limit_wait(bound, caller_timeout);
 BEGIN
+    -- The timeout is set now, so the NULL bound makes that function write directly.
     RETURN idempotency_advance(NULL, subscriber, stream, first, last);
 EXCEPTION WHEN lock_not_available THEN
     IF is_limited THEN
@@ -48,6 +54,7 @@ BEGIN
     SELECT p.position INTO reached FROM accepted_position AS p WHERE p.subscriber = subscriber AND p.stream = stream;
 END $$;
 
+-- Returns the last position that a subscriber has accepted in a stream, or NULL if it has accepted none.
 CREATE FUNCTION @extschema@.find_position(subscriber text, stream text) RETURNS int8
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN

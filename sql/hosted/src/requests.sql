@@ -1,6 +1,15 @@
 -- Reserving, finishing, finding and abandoning requests. The most frequent calls are in fast_paths.sql.
 --
--- fast_paths.sql explains the assignments to "unused".
+-- A pending record is one of three things. A reservation, from reserve_request(), must be finished before its
+-- transaction commits. So must the record of an effect, the code that run_once() or run_sql_once() is running. An
+-- attempt is committed before a worker calls an external provider, and only it has a run number (the column attempt)
+-- and a token. A replay returns the stored result of a finished record. The operation's contract holds its settings.
+--
+-- The column comparison is set only if the extension stored the record with rules for comparing requests. This edition
+-- cannot apply them, so it rejects a retry for such a record instead of replaying it.
+--
+-- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
+-- endless loop: after it, the call fails with 40001. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Builds the result of a request function. code is the SQLSTATE of a refusal. The last column, expires_at, is computed
 -- from the retention, and only for a request that was completed or refused.
@@ -16,7 +25,7 @@ RETURN ROW(state, replayed, response, http_status, code, message, detail, hint, 
 
 -- Translates a record's stored state into the one that other transactions are told. Only pending is translated,
 -- according to the lease: -infinity means released, a running lease means in_progress, and any other means expired.
--- That includes a lease that ends later than any release could have granted.
+-- That includes no lease, and one that is longer than any version could have granted, which must not block the key.
 CREATE FUNCTION @extschema@.idempotency_reported_state(state text, lease_until timestamptz) RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN state <> 'pending' THEN state
@@ -41,6 +50,7 @@ RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql AS $$
 BEGIN
     IF idempotency_checked_state(r.state) <> 'pending' THEN
+        -- An attempt whose outcome is unknown has no result yet, so it is not reported as replayed.
         RETURN idempotency_result(r.state, r.state <> 'unknown', r.created_at, r.completed_at, retention, r.response,
                                   r.http_status, r.sqlstate, r.message, r.detail, r.hint);
     ELSIF r.attempt IS NULL AND idempotency_is_held(r.scope, r.operation, r.request_key) THEN
@@ -70,7 +80,7 @@ END $$;
 --
 -- 1. Check the arguments.
 -- 2. If the key has a record, replay it, or raise the error that explains why the key cannot be used. As an exception,
---    a transaction may reserve a key again that it has already reserved.
+--    a transaction may reserve a key again that it has already reserved. An effect may not run under such a key.
 -- 3. Insert a pending record. If a concurrent call has inserted the key first, return to step 2, which reads its record
 --    with a new snapshot.
 -- 4. Note the key in the transaction's state, as a running effect or an open reservation; see transaction.sql.
@@ -96,6 +106,8 @@ BEGIN
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
         IF FOUND THEN
+            -- This is the only replay. idempotency_check_retry() rejects every other finished record: one with a
+            -- different request or with comparison rules, and an abandoned or purged key.
             IF r.state IN ('completed', 'refused') AND r.comparison IS NULL AND r.request = request THEN
                 RETURN idempotency_result(r.state, true, r.created_at, r.completed_at, contract.retention, r.response,
                                           r.http_status, r.sqlstate, r.message, r.detail, r.hint);
@@ -103,7 +115,8 @@ BEGIN
                 PERFORM idempotency_error('own_effect');
             END IF;
             PERFORM idempotency_check_retry(r, request);
-            -- The request is the same, but unfinished. The state is acquired if this transaction holds the key.
+            -- The request is the same, but unfinished. The state is acquired if this transaction holds the key. Only
+            -- the state is needed, so no retention is passed.
             r.state := (idempotency_outcome_of(r, NULL)).state;
             IF r.state = 'acquired' AND NOT is_effect THEN
                 RETURN idempotency_result('acquired', false, r.created_at);
@@ -111,7 +124,10 @@ BEGIN
             PERFORM idempotency_key_error(scope, operation, request_key,
                 CASE WHEN r.state = 'acquired' THEN 'own_effect'
                      WHEN r.state = 'in_progress' THEN 'live_attempt'
+                     -- No valid lease, run number or token: this is no attempt, but a reservation or an effect that was
+                     -- committed without its response, so an operator must reconcile it.
                      WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL THEN 'committed_pending'
+                     -- The attempt was released, its lease has expired, or its outcome is unknown.
                      ELSE 'open_attempt' END);
         ELSIF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
                                                contract.max_key_bytes, contract.max_request_bytes) THEN
@@ -125,6 +141,7 @@ BEGIN
         created_at := idempotency_insert(wait_ms, scope, operation, request_key, request,
                                          lease_until => CASE WHEN is_indexed THEN timestamptz 'infinity' END);
         IF created_at IS NULL THEN
+            -- A concurrent call has inserted the key first, so undo the count.
             unused := idempotency_set_local('reservations', (idempotency_reservations() - (NOT is_effect)::int4)::text);
             CONTINUE;
         ELSIF is_effect THEN
@@ -142,7 +159,7 @@ END $$;
 -- Implements refuse_request(), and complete_request() outside its fast path: stores the result of a key that this
 -- transaction has reserved. state is completed or refused.
 --
--- 1. Check the arguments, and reject a transient status.
+-- 1. Check the arguments, and reject a transient status, which the contract lists as not final.
 -- 2. Check that this transaction has an open reservation for the key. If it has already stored the same result instead,
 --    return that result again. Anything else is an error.
 -- 3. Store the result, and count one open reservation fewer.
@@ -179,7 +196,8 @@ BEGIN
         unused := idempotency_set_local('reservation', '');
     ELSIF idempotency_is_running(scope, operation, request_key)
           OR NOT idempotency_is_held(scope, operation, request_key) THEN
-        -- The key has no open reservation. Look for a result that this transaction has stored.
+        -- The key has no open reservation; a running effect stores its own result. Look for a result that this
+        -- transaction has stored.
         SELECT * INTO r FROM idempotency_record AS i
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key
            AND i.state IN ('completed', 'refused') AND i.attempt IS NULL AND idempotency_is_own(i.xmin, i.completed_at);
@@ -188,6 +206,7 @@ BEGIN
         ELSIF FOUND THEN
             PERFORM idempotency_error('finished_differently');
         END IF;
+        -- A key that is too long could not have been reserved, so report that cause first.
         PERFORM idempotency_check_key(request_key, contract);
         PERFORM idempotency_error('not_reserved');
     END IF;
@@ -204,6 +223,8 @@ BEGIN
     RETURN idempotency_result(state, false, created_at, completed_at, contract.retention, response, http_status);
 END $$;
 
+-- Finishes a request that this transaction has reserved with a refusal: a final failure, such as a sold-out item, which
+-- retries receive instead of performing the request.
 CREATE FUNCTION @extschema@.refuse_request(
     scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_outcome
@@ -229,6 +250,7 @@ BEGIN
     ELSE
         PERFORM idempotency_error('several_reservations');
     END CASE;
+    -- NULL means that the reservation is counted, but its record was deleted or changed.
     IF identity IS NULL THEN
         PERFORM idempotency_error('record_missing');
     END IF;
@@ -336,6 +358,7 @@ BEGIN
             -- A JSON null as both request and response marks a debit as abandoned.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, 'null', 'null', scope::int8);
         ELSE
+            -- The key is new, so it must pass the checks of a first call. It is stored without a request.
             PERFORM idempotency_check_first_call(operation, request_key, NULL, contract);
             -- A JSON null as comparison marks a message as abandoned. Other records are marked below.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, NULL, 'null');

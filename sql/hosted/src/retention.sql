@@ -1,6 +1,10 @@
 -- Purging and erasure. The retention rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are
 -- shared with the extension. A purge round reads each table once in block order, and stores its position after every
 -- batch.
+--
+-- An operation's contract sets its retention, the time for which a finished record is kept. An expired record is
+-- deleted, or becomes a tombstone (the state gone): the key without its request and response, which rejects a late
+-- retry until the tombstone retention has passed too.
 
 -- Raises an error that names the argument if the size of a purge's batch is NULL or less than 1.
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
@@ -76,7 +80,8 @@ BEGIN
     EXECUTE format($$
         WITH terms AS MATERIALIZED (
             -- For each operation in this table, the times before which a record has expired, and before which its
-            -- tombstone has too. The lock keeps the retention from being extended before the commit.
+            -- tombstone has too. The lock keeps the retention from being extended before the commit. A contract with an
+            -- interval that is not positive is invalid, so its records are kept.
             SELECT c.operation, idempotency_before(c.retention) AS expired_before,
                    idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
               FROM operation_contract AS c
@@ -94,6 +99,8 @@ BEGIN
         ), due AS MATERIALIZED (
             -- The records to purge. For each record r, o is its subscript, and t has its times if it is old enough.
             -- s has its state and the start of its retention, and f says whether it is deleted or becomes a tombstone.
+            -- If commit times are tracked, the retention starts at the commit, so that a long transaction does not
+            -- shorten it. A tombstone keeps its stored time, because its xmin is that of the purge or erasure.
             SELECT r.ctid AS tid, s.completed_at, f.fate, t.forgotten_before
               FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
                    LATERAL (SELECT ((SELECT subscripts FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
@@ -158,7 +165,8 @@ BEGIN
     END IF;
     next_round := COALESCE(round, idempotency_begin_round());
 
-    -- Claim a table that this round has not finished, preferably one that it has already started.
+    -- Claim a table that this round has not finished: preferably one that it has already started, and otherwise the one
+    -- whose last round is oldest.
     SELECT * INTO progress FROM idempotency_purge_state AS s
      WHERE s.round < next_round OR s.round = next_round AND s.finished_at IS NULL
      ORDER BY s.round < next_round, s.round, s.relation::oid LIMIT 1 FOR UPDATE SKIP LOCKED;
@@ -181,7 +189,8 @@ BEGIN
         progress.next_item := 0;
         progress.started_at := clock_timestamp();
     END IF;
-    -- A round begins where the previous one stopped, and wraps around.
+    -- A round begins where the previous one stopped, and wraps around, so that purges that stop early still reach every
+    -- block.
     IF progress.next_block >= progress.blocks_total THEN
         progress.next_block := 0;
     END IF;
@@ -192,7 +201,8 @@ BEGIN
         purged := (@extschema@.idempotency_purge_unfinished(progress.relation, max_rows)).purged;
     END IF;
 
-    -- A step reads at most 4096 blocks, normally 32 MB, and stops at the end of the round or of the table.
+    -- To limit its duration, a step reads at most 4096 blocks, normally 32 MB. It also stops at the end of the round or
+    -- of the table.
     end_block := progress.next_block
         + LEAST(4096, progress.blocks_total - progress.blocks_read, progress.blocks_total - progress.next_block);
     IF end_block > progress.next_block AND purged < max_rows THEN
@@ -280,6 +290,7 @@ BEGIN
     EXCEPTION WHEN invalid_transaction_termination THEN
         PERFORM @extschema@.idempotency_check_purge(batch_size, max_rows, time_limit, SQLERRM);
     END;
+    -- Start a new transaction, because SET TRANSACTION must precede its first query.
     COMMIT;
     LOOP
         -- At a stricter isolation level, a concurrent change of a record would abort the purge.
@@ -309,7 +320,7 @@ BEGIN
 END $$;
 
 -- Erases the stored request and response of one key, and returns whether there was anything to erase. The key is
--- checked against the absolute length limit, and not the contract's, so that any stored key can be erased.
+-- checked against the absolute length limit, and the contract is passed as NULL, so that any stored key can be erased.
 CREATE FUNCTION @extschema@.forget_request(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN

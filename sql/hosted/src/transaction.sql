@@ -1,5 +1,9 @@
 -- The state of the current transaction, and the guard that keeps an unfinished reservation from committing.
 --
+-- A reservation is a pending record from reserve_request(), and is open until the transaction stores its result. An
+-- effect is the work that run_once(), run_sql_once(), a debit or a credit performs under its key. An attempt is
+-- committed while it is pending, and only it has a run number in the column attempt.
+--
 -- The state is in transaction-local settings, which a rollback to a savepoint restores together with the rows:
 --
 --   idempotency_sql.effects        one entry for each running effect, the innermost last
@@ -148,7 +152,8 @@ BEGIN
         -- The record was deleted, and no reservation is open.
         RETURN NULL;
     ELSIF idempotency_local('reservations') <> '' AND NOT current_setting('transaction_read_only')::bool THEN
-        -- Assigning created_at queues the trigger again. No row is updated if this statement has already done that.
+        -- Assigning created_at queues the trigger again, which needs the setting that enables it and a writable
+        -- transaction. No row is updated if this statement has already done that, or if the record was deleted.
         SET CONSTRAINTS idempotency_record_finished DEFERRED;
         UPDATE idempotency_record AS i SET created_at = i.created_at, completed_at = statement_timestamp()
          WHERE i.scope = NEW.scope AND i.operation = NEW.operation AND i.request_key = NEW.request_key
@@ -157,10 +162,12 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
+    -- An unfinished effect is not counted as a reservation, so report at least 1.
     PERFORM idempotency_error('unfinished', GREATEST(idempotency_reservations(), 1)::text);
 END $$;
 
--- This trigger fires under every session_replication_role, but not for rows that a restore or a subscription inserts.
+-- This trigger fires under every session_replication_role. Its condition excludes the rows that a restore or a
+-- subscription inserts, because only reserve_request(), run_once() and run_sql_once() enable it.
 CREATE CONSTRAINT TRIGGER idempotency_record_finished
     AFTER INSERT OR UPDATE OF created_at ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (current_setting('idempotency_sql.reservations', true) <> '')

@@ -1,6 +1,7 @@
 -- The installed version and its objects. They are recorded in functions, because a table would be part of a data-only
 -- dump, which must load into the extension.
 
+-- Returns the installed version of the SQL edition. The installer reads it to recognize an update or a downgrade.
 CREATE FUNCTION @extschema@.idempotency_sql_version() RETURNS text
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN '@version@';
