@@ -1,4 +1,8 @@
 -- The secret from which provider keys are derived. create_provider_secret() or the first attempt inserts the row.
+--
+-- A provider key is the idempotency key that an attempt sends to an external service, such as a payment provider. It is
+-- computed from the secret and the request's scope, operation and key, so that a retry gets the same provider key even
+-- if the attempt's record was lost in a restore.
 
 -- Both editions.
 CREATE TABLE @extschema@.idempotency_provider_secret (
@@ -28,6 +32,10 @@ COMMENT ON INDEX @extschema@.idempotency_provider_secret_pkey IS 'Arbitrates bet
 COMMENT ON TRIGGER idempotency_provider_secret_replicated ON @extschema@.idempotency_provider_secret IS
     'Skips a replicated secret if this server has one';
 
+-- Creates the secret before the first attempt needs it, so that the next backup contains it. Returns false if there
+-- already is one, including one that a concurrent transaction has just inserted. The column defaults generate the
+-- secret.
+--
 -- The statements are dynamic because the extension's schema can be renamed, so the body must look up its name.
 -- Both editions.
 CREATE FUNCTION @extschema@.create_provider_secret() RETURNS bool
@@ -88,11 +96,16 @@ COMMENT ON FUNCTION @extschema@.idempotency_derive_provider_key(uuid, text[]) IS
 
 -- Suppose that a new database has created a secret in advance, and then receives the original database's secret from a
 -- dump or a publisher. The original must win, so that a retry gets the same provider key as before. This BEFORE INSERT
--- trigger therefore deletes the existing secret, unless a record's provider key was derived from it.
+-- trigger therefore deletes the existing secret, unless a record's provider key was derived from it. In that case the
+-- existing secret stays, and the new row violates the primary key or, if it is replicated, is skipped.
 --
--- The trigger derives the keys again to find that out. The mere presence of attempts would prove nothing, because
--- restored or replicated attempts can arrive before their secret. The loop runs at most once, as the table has at most
--- one row. On a Citus shard, the table's name has a suffix.
+-- 1. Do nothing for a secret that this statement has generated, which its made_at shows. A replicated secret has the
+--    publisher's time, which could fall within this statement too. So that test does not apply in a subscription
+--    worker; pg_stat_get_subscription(NULL) lists those.
+-- 2. Derive the keys again from the existing secret ($1), for the records created since it was ($2). The mere presence
+--    of attempts would prove nothing, because restored or replicated attempts can arrive before their secret. The loop
+--    runs at most once, as the table has at most one row.
+-- 3. Delete the existing secret if no key matches. On a Citus shard, whose name has a suffix, step 2 is skipped.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_replace_unused_secret() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE

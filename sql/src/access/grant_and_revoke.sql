@@ -1,8 +1,16 @@
 -- The functions by which the table owner grants and revokes access, and their helpers.
+--
+-- A grant gives a role an access level either for a list of scopes, such as tenants, or for the scope that the
+-- configuration parameter scope_setting contains at the time of a call. idempotency_execute() runs an array of
+-- commands.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- Returns whether USAGE on the schema would expose only the extension, for idempotency_grant_usage(). It searches for
 -- an object in the schema that is neither a member of the extension (deptype e), nor a Citus shard of a member table.
--- The regular expression removes a shard's number, so account_102008 becomes account.
+-- The regular expression removes a shard's number, so account_102008 becomes account. The 0 in pg_identify_object()
+-- asks for the whole object instead of a column.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
 LANGUAGE sql STABLE PARALLEL UNSAFE
@@ -145,8 +153,10 @@ COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) I
     'parameter contains at the time of a call; replaces an earlier grant of the same access. Also grants USAGE on a '
     'dedicated schema. Errors: 22023 invalid argument, 42501 not the owner';
 
--- Passing NULL for both scopes and scope_setting makes the two functions at the end revoke. On a Citus cluster,
--- idempotency_propagate_grant() does so on every node and returns true. Otherwise idempotency_store_grant() does it.
+-- The table owner calls this function to revoke one access level from a role, or all levels if access is NULL. On a
+-- Citus cluster, idempotency_propagate_grant() does so on every node and returns true. Otherwise
+-- idempotency_store_grant() does it here. Both also serve for granting: NULL for their scopes and scope_setting makes
+-- them revoke.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.revoke_idempotency(
     role regrole,

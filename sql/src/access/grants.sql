@@ -1,5 +1,12 @@
 -- Grants roles access to scopes. Grants are stored in a table, because a client can override a configuration parameter
 -- of a library that is not loaded yet.
+--
+-- A grant gives a role an access level (use, read, support or operate) for some scopes, such as tenants. The library
+-- checks the scope at each call. The role also needs SQL privileges on the level's functions and views, which the
+-- functions here keep in line with the table. idempotency_execute() runs an array of commands.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- The SQL edition has its own version.
 CREATE TABLE @extschema@.idempotency_grant (
@@ -53,6 +60,8 @@ COMMENT ON TRIGGER idempotency_grant_truncated ON @extschema@.idempotency_grant 
 --   privilege  the middle of a GRANT or REVOKE command, such as "EXECUTE ON FUNCTION f(text)"
 --   is_called  false for a trigger function, which no role needs to call
 --   acl        the object's access control list, or NULL if that is empty or the default
+--
+-- Callers pass acl to aclexplode(), which rejects an empty array, hence the NULLIF. [:] is a slice of the whole array.
 CREATE FUNCTION @extschema@.idempotency_object(
     OUT name text,
     OUT privilege text,
@@ -193,7 +202,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
 -- it after the tables have changed owner.
 -- 1. Reject a caller who is not a superuser (42501).
 -- 2. Warn (01000) if the extension itself still belongs to another ordinary role.
--- 3. Revoke the grant option from previous owners, and all privileges from PUBLIC.
+-- 3. Revoke the grant option from previous owners, and all privileges from PUBLIC. A previous owner is any grantee with
+--    that option, other than the grantor itself and the current table owner.
 -- 4. Give the table owner the privilege to use each function and view, with the grant option.
 -- 5. Grant the roles in idempotency_grant their privileges again, now in the name of that owner.
 --

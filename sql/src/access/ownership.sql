@@ -3,10 +3,17 @@
 -- owner of a function can replace it. The tables belong to the installing role, which may call the functions and grant
 -- them to others. If the tables belonged to the superuser, a trigger that the installing role creates would run as
 -- superuser.
+--
+-- idempotency_execute() runs an array of commands. idempotency_raise(SQLSTATE, message, hint, reason) raises an error,
+-- or a warning for 01000, if its SELECT has a row. The reason names the error for programs, and is NULL if it has no
+-- such name.
 
 -- Lists the members of the extension (deptype e) that are routines, tables (relkind r, or p if partitioned) or views
 -- (relkind v). kind and name can be used in a command, as in "ALTER EXTENSION ... ADD kind name". A routine without an
 -- access control list gets the default for functions (f), which shows that PUBLIC may execute it.
+--
+-- Callers pass acl to aclexplode(), which rejects an empty array, hence the NULLIF. The slice [:] decompresses a long
+-- list once, which aclexplode() would otherwise do for each entry.
 CREATE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -39,6 +46,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_member() IS
 -- had when it joined the extension. So steps 3 to 5 make the functions and views look as if new_owner had installed
 -- them, which keeps later dumps restorable.
 -- 1. Reject a caller who is not a superuser, a role that does not exist, and tables that Citus has distributed.
+--    idempotency_grant_change stands for all of them, because they are distributed together.
 -- 2. Transfer the tables, which must belong to a superuser or already to new_owner.
 -- 3. Revoke the privileges on the functions and views from every role but their owner. That takes three statements:
 --    one gives each grantor the grant option, one revokes with CASCADE, and one does both for the views' columns.
@@ -48,6 +56,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_member() IS
 -- 6. Grant new_owner USAGE on the schema, and restore the privileges of the roles in idempotency_grant.
 --
 -- In an access control list, grantee 0 is PUBLIC. GRANT and REVOKE call a view a TABLE, hence the calls of replace().
+-- The SET clause for Citus keeps the commands on this node, which is a separate installation until the tables are
+-- distributed.
 CREATE FUNCTION @extschema@.idempotency_set_owner(new_owner regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp

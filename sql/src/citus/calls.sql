@@ -1,4 +1,6 @@
 -- Supports calls on a Citus cluster, and finds the prepared transactions that they leave behind.
+--
+-- Citus can delegate a call, which means that it runs the whole function on the node that stores the key.
 
 -- When Citus delegates a debit or credit to a worker, the worker does not have the caller's idempotency.wait_timeout.
 -- So the library wraps the call's argument amount in this function, which sets the timeout for the worker's transaction
@@ -12,7 +14,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_with_wait_timeout(int8, int4) IS
     'Internal: passes the caller''s idempotency.wait_timeout to a delegated call, and returns the amount';
 
--- The library selects this function in a query that Citus routes to a shard, and so learns which node ran the query.
+-- Returns this node's group, the ID by which Citus assigns shards to nodes. The library selects it in a query that
+-- Citus routes to a shard. If that group no longer has the shard, the shard has moved, and the call fails with 40001.
 CREATE FUNCTION @extschema@.idempotency_node_group() RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

@@ -1,4 +1,7 @@
 -- Applies grants to all nodes of a Citus cluster.
+--
+-- A grant gives a role an access level, either for a list of scopes or for the scope in the configuration parameter
+-- scope_setting. A reference table is a table of which Citus keeps a copy on every node.
 
 -- The table of grants cannot be a reference table, because a role has a different OID on each node. Commands that are
 -- sent with run_command_on_all_nodes() would survive a rollback. So changes go through this reference table, whose
@@ -48,7 +51,8 @@ ALTER TABLE @extschema@.idempotency_grant_change ENABLE ALWAYS TRIGGER idempoten
 COMMENT ON TRIGGER idempotency_grant_change_received ON @extschema@.idempotency_grant_change IS
     'Applies the change to this node';
 
--- Citus lists the tables that it manages in pg_dist_partition. That catalog does not exist without Citus.
+-- Returns whether Citus manages a table, which includes reference tables. Citus lists those in pg_dist_partition. That
+-- catalog does not exist without Citus, so the function tests for it before it runs the query.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_is_distributed(relation regclass) RETURNS bool
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE

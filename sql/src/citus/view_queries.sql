@@ -6,8 +6,11 @@
 --
 -- Three of the queries repeat a view of monitoring/views.sql, so change both. The regression test distributed_views
 -- compares their rows.
+--
+-- The tables of records are idempotency_record and one table for each built-in operation: debits, credits and accepted
+-- messages. idempotency_record_tables() lists them, with that operation as built_in, or NULL for idempotency_record.
 
--- Contracts belong to no scope, so every reader sees all of them.
+-- Returns the query for the operations' settings. Contracts belong to no scope, so it needs no filter.
 CREATE FUNCTION @extschema@.idempotency_contracts_query(schema regnamespace) RETURNS text
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -46,6 +49,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_events_query(regnamespace, text) IS
 -- The view idempotency_prepared_transaction shows only the transactions of its own node, so this query reads it on
 -- every node. A node can return only one value, and therefore sends its rows as a JSON array. A node that fails is
 -- reported in a row of its own. Without Citus, the query reads the local view.
+--
+-- The placeholders are the expression that adds the node to the description, the query that each node runs, and the
+-- view, whose row type decodes the JSON. The first is passed as an argument because it contains %s itself.
 CREATE FUNCTION @extschema@.idempotency_prepared_query(schema regnamespace) RETURNS text
 LANGUAGE sql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -73,8 +79,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_prepared_query(regnamespace) IS
 -- debits and credits, which belong to accounts. Each query is built in three steps:
 --
 -- 1. layout maps the table's columns to those that all records have. {state} stands for the state of a record.
--- 2. part builds a subquery with those columns and the ones that only idempotency_record has. It also builds the
---    columns that are NULL unless the user has access support or operate.
+-- 2. part builds a subquery with those columns and the ones that only idempotency_record has, which are NULL for the
+--    other tables. The alias k in the last step names them all, in order. part also builds the columns that are NULL
+--    unless the user has access support or operate.
 -- 3. The last step adds the time of expiry and the scope filter. As in the view, a retention above 9.2e12 seconds
 --    (about 290,000 years) gives no time, because that could exceed the range of timestamptz. Unlike the view, the
 --    query gives a time for a retention that is negative in seconds, which configure_operation() rejects.
@@ -141,15 +148,30 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_keys_queries(regnamespace, text, text, text, bool) IS
     'Internal: queries for the rows of idempotency_keys, one per table, for idempotency_distributed_queries()';
 
--- Repeats the view idempotency_estimate. Returns one query for each table of records, which reads a sample of about
--- 8 MiB and estimates for each operation: its records, the expired ones among them, since when the oldest of those is
--- due, and their size. The sizes of the tables and the retentions are written into the query as constants.
+-- Repeats the view idempotency_estimate. Returns one query for each table of records, which samples about 8 MiB and
+-- estimates for each operation: its records, the expired ones among them, since when the oldest of those is due, and
+-- their size. The sizes of the tables and the retentions are written into the query as constants.
 --
--- 1. measured reads the table's size on all shards, and gets the expressions that apply the retentions.
--- 2. expression builds the values that the sample needs of a record r.
--- 3. sample builds the subquery that sums those values for each operation.
--- 4. The last step scales the counts up to the whole table. It divides the table's bytes among the operations by the
---    sizes of their records, and the bytes of the history by their numbers of attempts.
+-- idempotency_shard_expressions(), called with NULL for all operations, supplies three expressions for a record r:
+--
+-- - retained_from is the time from which its retention counts. That is its stored time, or the commit of a late
+--   transaction: one that was prepared or committed long after it wrote r, as idempotency_late_transaction records. It
+--   is infinity until a purge has seen that a prepared transaction committed. The stored time is used then, because
+--   otherwise a purge that has stopped would never be reported.
+-- - cutoff is the time before which retained_from must lie for r to have expired.
+-- - stored_fate is what a purge would do with r by its stored time: delete it, leave a tombstone, or nothing (NULL). So
+--   count(fate) counts the expired records.
+--
+-- The steps are:
+--
+-- 1. measured reads the table's size on all shards, and gets those expressions.
+-- 2. expression builds the values that the sample needs of r.
+-- 3. sample builds the subquery that sums those values for each operation. Its select list has the columns that the
+--    last step names: operation, records, expired, overdue, size and attempts. A stored time of -infinity cannot be
+--    subtracted, so such a record counts as 0 seconds overdue. REPEATABLE (1) fixes the sample's seed.
+-- 4. The last step multiplies both counts by weight, to scale them up to the whole table. It divides table_bytes among
+--    the operations by the sizes of their records, and history_bytes, the size of the history of attempts, by their
+--    numbers of attempts.
 CREATE FUNCTION @extschema@.idempotency_estimate_queries(schema regnamespace) RETURNS SETOF text
 LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
 SET search_path = pg_catalog, pg_temp

@@ -2,7 +2,8 @@
 -- without Citus.
 
 -- A view reads tables as its owner, but Citus reads shards as the current user, who has no privilege on them. So on a
--- cluster, the views get their rows from this function. source names the view or table whose rows it returns.
+-- cluster, the views get their rows from this function. source names the view or table whose rows it returns. Times
+-- reach the workers as text, so the SET clauses select a form that every node can read.
 CREATE FUNCTION @extschema@.idempotency_read_distributed(source text) RETURNS SETOF record
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 SET DateStyle = ISO
@@ -15,7 +16,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_distributed(text) IS
 -- The library calls this function as the table owner, for idempotency_read_distributed(), and runs the queries that it
 -- returns. They must apply the user's grants themselves, so the arrays list the scopes for which the user has each
 -- access level. An array is NULL for all scopes. Otherwise it also contains an empty string, because the library cannot
--- pass an empty array. shows_accounts is false if the user is subject to row security on account.
+-- pass an empty array. shows_accounts is false if the user is subject to row security on account. The owner's queries
+-- cannot apply those policies, so they then omit all debits and credits.
 --
 -- An unknown source has no query. The builders are in view_queries.sql.
 CREATE FUNCTION @extschema@.idempotency_distributed_queries(
@@ -67,6 +69,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_distributed_queries(text, text[], te
 -- 1. Build a query that reads the source through that function, with the source's column names, types and collations.
 -- 2. If the view is the source itself, that query becomes its definition. Otherwise the view keeps its definition, in
 --    which the query replaces the source's name.
+--
+-- Step 2 compares names as text, so quote_all_identifiers is fixed instead of depending on the session. A column whose
+-- type has no collation has attcollation 0, and NULLIF then omits its COLLATE clause.
 CREATE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

@@ -1,11 +1,21 @@
 -- Functions that create, change and drop contracts.
+--
+-- A contract is an operation's row in operation_contract. Each other column is a setting, and NULL means its default.
+-- The provider secret is the value from which attempts derive the idempotency keys that they send to external services.
+--
+-- Intervals pass through text, as when a contract is converted to JSON and back. SET intervalstyle keeps the session's
+-- style from changing how that text is printed and read.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- The next three functions use only statements that Citus accepts on a reference table. They take the table's name from
 -- the type of their first argument, so that the schema can be renamed.
 
--- Each round returns the operation's stored contract if there is one, and otherwise inserts the given contract, which
--- the next round then reads. The inner FOR finds at most one row. If a concurrent insert wins, its contract is returned
--- instead. A third round is needed only if another transaction drops that contract before it is read.
+-- Returns the operation's stored contract, after inserting the given one if there is none. Each round of the loop reads
+-- the contract, and inserts if it finds none, so the next round reads the new row. The inner FOR finds at most one row.
+-- If a concurrent insert wins, its contract is returned instead. A third round is needed only if another transaction
+-- drops that contract before it is read.
 --
 -- pg_typeof(contract) is the qualified name of the table, and ($1).* expands the row into its columns.
 -- Both editions.
@@ -64,8 +74,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_update_contract(@extschema@.operation_contract, text, jsonb) IS
     'Internal: implements idempotency_change_contract()';
 
--- The caller passes a NULL contract, whose type supplies the table's name. The function then uses it as the variable
--- for the deleted row.
+-- Deletes an operation's contract, and returns whether there was one. The caller passes a NULL contract, whose type
+-- supplies the table's name. The function then uses it as the variable for the deleted row.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_delete_contract(
     contract @extschema@.operation_contract,
@@ -83,6 +93,8 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_delete_contract(@extschema@.operation_contract, text) IS
     'Internal: deletes a contract, and returns whether it existed';
 
+-- Overwrites the settings that the JSON object changes names, and returns false if the operation has no contract. The
+-- NULL argument only passes the table's row type, from which idempotency_update_contract() takes the table's name.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_change_contract(operation text, changes jsonb) RETURNS bool
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -94,7 +106,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_change_contract(text, jsonb) IS
     'Internal: changes settings of a contract, and returns whether it exists';
 
--- This list is frozen, because released functions cannot gain arguments.
+-- Lists the settings that define_operation() and alter_operation() take as arguments. The list is frozen, because
+-- released functions cannot gain arguments. Only configure_operation() can change the other settings.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_argument_settings() RETURNS text[]
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -222,8 +235,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_as_contract(record) IS
     'Internal: a contract whose first columns are the given settings, and whose other columns are NULL';
 
--- The settings are in the order of the table's columns. The last two arguments of idempotency_write_contract() say that
--- there is nothing to reset, and that the contract is new.
+-- Creates an operation's contract, or verifies that the existing one has the same settings. The ROW lists them in the
+-- order of the table's columns. The last two arguments of idempotency_write_contract() say that there is nothing to
+-- reset, and that the contract is new.
 -- Both editions.
 CREATE FUNCTION @extschema@.define_operation(
     operation text,
@@ -264,7 +278,8 @@ COMMENT ON FUNCTION @extschema@.define_operation(
     'defined with the same effective values of these settings. Errors: 22023 invalid value, 42710 defined with other '
     'settings, which are listed, 42501 not the owner';
 
--- The settings are in the order of the table's columns, and NULL leaves a setting unchanged. The last argument of
+-- Changes an existing contract. NULL leaves a setting unchanged, so reset names the settings to return to their
+-- defaults. The ROW lists the settings in the order of the table's columns. The last argument of
 -- idempotency_write_contract() says that the contract is not new, so it must exist.
 -- Both editions.
 CREATE FUNCTION @extschema@.alter_operation(
@@ -308,8 +323,10 @@ COMMENT ON FUNCTION @extschema@.alter_operation(
 
 -- Creates or changes a contract. Each SELECT of idempotency_raise() raises its error only if its WHERE clause holds.
 -- 1. Check the caller, the operation, and the names and types of the settings. default_values comes first, because the
---    later checks would convert a value of any size to text.
--- 2. Insert a contract without settings, unless one exists, and check the setting reconcile against the stored one.
+--    later checks would convert a value of any size to text. The NULL contract only supplies the row type.
+-- 2. Insert a contract without settings, unless one exists, and pass the stored contract to
+--    idempotency_check_reconcile(). That must precede the change, to warn about attempts that "reconcile": false would
+--    let expire.
 -- 3. Write the settings, which the table's constraint validates. That finds no row if the contract was just dropped.
 -- 4. Check the intervals, and create the provider secret if a setting applies to attempts.
 -- Both editions.
@@ -338,7 +355,9 @@ COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
     'Creates the contract of an operation or changes the named settings; JSON null resets a setting to its default. '
     'Errors: 22023 unknown setting or invalid value, 42501 not the owner';
 
--- The call in the WHERE clause deletes the contract. The error is raised only if there was none.
+-- Deletes an operation's contract, so that it has the default settings again. The call in the WHERE clause does that;
+-- its NULL argument only supplies the table's row type. The error is raised only if there was no contract, and left()
+-- keeps an overlong name out of its message.
 -- Both editions.
 CREATE FUNCTION @extschema@.drop_operation(operation text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000

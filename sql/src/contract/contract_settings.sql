@@ -1,10 +1,20 @@
 -- Checks of the settings that are passed to the functions in contract_changes.sql. They are not part of the table's
 -- constraint, which must accept every contract in an older dump.
+--
+-- A contract is an operation's row in operation_contract, and its other columns are the settings. An attempt is a
+-- request that calls an external provider. If its outcome is unknown, it normally waits for an operator's verdict.
+--
+-- Intervals pass through text, as when a contract is converted to JSON and back. SET intervalstyle keeps the session's
+-- style from changing how that text is printed and read.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- configure_operation() takes its settings as a JSON object, and calls this function to check their names and types.
 -- It returns the message and hint for the first problem, or NULLs if there is none. For each setting, in order of name:
--- 1. The name must be a column of operation_contract. "attnum > 1" excludes the system columns and operation.
--- 2. An interval must be given as a string, null or 0.
+-- 1. The name must be a column of operation_contract. "attnum > 1" excludes the system columns and operation. The
+--    message shows only 64 characters of an unknown name, which is more than any column has.
+-- 2. An interval must be given as a string, null or 0, because any other number needs a unit.
 -- 3. The value must convert to the column's type, which jsonb_populate_record() tries.
 --
 -- The first argument only supplies the row type, so that the body need not name the extension's schema.
@@ -148,7 +158,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_intervals(jsonb) IS
 -- this function:
 -- 1. rejects a built-in operation, which has no attempts;
 -- 2. warns if there is no retention, because then nothing is purged;
--- 3. warns if there are attempts that will now expire: those that are released, or that need attention (have a kind).
+-- 3. warns if there are attempts that will now expire: those that their worker has released, and those that need
+--    attention, for which the view has a kind such as unknown.
 --
 -- Call it before the contract is changed. Afterward, idempotency_unfinished_attempt omits those attempts.
 -- Both editions.
@@ -193,9 +204,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
     'Internal: checks new settings after which an operation is not reconciled, and warns about their consequences';
 
--- A setting that applies only to attempts shows that the application is going to use them. The provider secret is then
--- created at once instead of by the first attempt, so that the next backup contains it. A setting that is absent, or
--- is reset with a JSON null, does not count.
+-- A setting that applies only to attempts shows that the application is going to use them. The provider secret, from
+-- which their idempotency keys for the provider are derived, is then created at once instead of by the first attempt,
+-- so that the next backup contains it. A setting that is absent, or is reset with a JSON null, does not count.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_prepare_attempts(settings jsonb) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE

@@ -2,6 +2,11 @@
 --
 -- A new setting is a column at the end of the table, and is set and checked by configure_operation(). The regression
 -- test configure_operation checks that the view idempotency_operations shows every setting.
+--
+-- A contract is an operation's row in operation_contract. Each other column is a setting, and NULL means its default.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- Both editions.
 CREATE TABLE @extschema@.operation_contract (
@@ -125,6 +130,8 @@ COMMENT ON TRIGGER idempotency_contract_changed ON @extschema@.operation_contrac
     'Makes a changed contract take effect at the next call of every session';
 COMMENT ON TRIGGER idempotency_contract_truncated ON @extschema@.operation_contract IS 'The same after TRUNCATE';
 
+-- Lists the operations that the extension implements itself: debits, credits and accepted messages. Each stores its
+-- records in a dedicated table instead of idempotency_record.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_built_in_operations() RETURNS SETOF text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE ROWS 3
@@ -140,14 +147,13 @@ COMMENT ON FUNCTION @extschema@.idempotency_built_in_operations() IS
 -- that an earlier release has accepted. Newer checks are in contract_settings.sql.
 --
 -- The first statement raises the error. Each row of VALUES is one check: its order, the condition under which it fails,
--- a message and a hint. A setting that is NULL makes its condition NULL, and passes. Of the checks that fail, one with
--- the lowest number is reported. Some need an explanation:
---   2  A built-in operation may have only the listed settings.
---   6  A SQLSTATE has five digits or capitals, and the first two are its class. The rejected classes are not errors
---      (00 to 02), or are failures of the connection, the transaction or the server. 55P03 is a lock timeout.
---   7  A JSON pointer is one or more names, each after a slash. In a name, ~ occurs only in the escapes ~0 and ~1.
---   8  ">> 20" converts bytes to MiB.
---   9  The path finds a member named * at any depth whose value is not an object.
+-- a message and a hint, or NULL for the general hint. A setting that is NULL makes its condition NULL, and passes. Of
+-- the checks that fail, one with the lowest number is reported. Some need an explanation: 2  A built-in operation may
+-- have only the listed settings. 6  A SQLSTATE has five digits or capitals, and the first two are its class. The
+-- rejected classes are not errors (00 to 02), or are failures of the connection, the transaction or the server. 55P03
+-- is a lock timeout. 7  A JSON pointer is one or more names, each after a slash. In a name, ~ occurs only in the
+-- escapes ~0 and ~1. 8  ">> 20" converts bytes to MiB. 9  The path finds a member named * at any depth whose value is
+-- not an object.
 --
 -- The next two statements only warn (01000): about a retention of less than a day (86400 seconds), and about the
 -- classes 72 (snapshot failure) and F0 (configuration file error).
@@ -266,9 +272,10 @@ ALTER TABLE @extschema@.operation_contract ADD CONSTRAINT operation_contract_che
 COMMENT ON CONSTRAINT operation_contract_check ON @extschema@.operation_contract IS
     'Validates every contract, also one that is written by SQL';
 
--- The table's CHECK constraint compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'.
--- A purge counts in seconds, with 365.25 days per year, and then that interval is negative. This function finds such
--- intervals. LEAST ignores NULLs, and the 1 makes the result true if all four are NULL.
+-- The table's CHECK constraint compares intervals, which counts a year as 360 days, so it accepts '361 days -1 year'. A
+-- purge counts in seconds, with 365.25 days per year, and then that interval is negative. This function returns false
+-- if any of the four is zero or negative in seconds, so that its callers can reject or skip the contract. LEAST ignores
+-- NULLs, and the 1 makes the result true if all four are NULL.
 --
 -- The function has no SET clause, so that the planner can inline it.
 -- Both editions.
@@ -286,6 +293,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_are_positive(interval, interval, interval, interval) IS
     'Internal: whether each of these intervals of a contract is NULL or greater than zero in seconds';
 
+-- Returns the columns of a contract that are not NULL, as a JSON object. Callers merge it over the defaults or over a
+-- stored contract, where a null would overwrite a value. SET intervalstyle makes the text of the intervals independent
+-- of the session.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_contract_settings(contract @extschema@.operation_contract) RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE

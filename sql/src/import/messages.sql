@@ -1,10 +1,23 @@
 -- Imports the messages that a subscriber has already applied, and renames subscribers. Only the table owner may do so.
 --
 -- Statements on the tables are dynamic, so that no function depends on a table that its owner may want to replace.
+--
+-- The user supplies the rows as the text of a query, and query_path is the search_path with which it runs.
+-- idempotency_import_source() wraps that query to convert its columns, and adds the column invalid, which describes any
+-- value that cannot be converted. A conflict is a reason why a row cannot be imported.
+--
+-- A purge skips blocks in which it expects no expired record. After writing records with past times, a function
+-- therefore calls idempotency_reset_summaries(), which makes the next purge read the whole table.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- The checks that the message imports and rename_subscriber() share. The caller must be the table owner, at READ
 -- COMMITTED. name is the subscriber that will get the records; the regular expression requires a character that is not
 -- white space. other is the caller's second required argument, and problem is the error message if that is NULL.
+--
+-- The call of find_request(), with the dummy message ID '-', matters only for its error. That keeps the caller from
+-- writing to a Citus worker's local table, whose rows the other nodes would not see.
 CREATE FUNCTION @extschema@.idempotency_require_subscriber(
     name text,
     other text,
@@ -92,10 +105,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_history(text, text, text) IS
     'Internal: reads and validates the messages of a query, for import_messages() and find_import_conflicts()';
 
 -- Inserts a record for each message of idempotency_read_history() that has none, or inserts nothing if any row has a
--- conflict. import_messages() raises its errors from the three counts:
---   conflicts  the rows that cannot be imported
---   new        the rows that had no record when they were read
---   written    the records inserted. If there is no conflict, fewer than new means that a consumer was running
+-- conflict. import_messages() raises its errors from the three counts: conflicts  the rows that cannot be imported new
+-- the rows that had no record when they were read written    the records inserted. If there is no conflict, fewer than
+-- new means that a consumer was running
 --
 -- The new records have past times, so the function then makes the next purge read the whole table.
 CREATE FUNCTION @extschema@.idempotency_import_history(
@@ -140,8 +152,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_history(text, text, text) IS
     'Internal: inserts the records of a query, for import_messages()';
 
--- Checks the arguments, and the columns of the user's query without reading a row (the 0). Then it reads the query as
--- import_messages() does, with the columns converted by idempotency_import_source(), and returns the conflicts.
+-- Lists the rows that would make import_messages() fail, so that the owner can correct them first. It checks the
+-- arguments, and the columns of the user's query without reading a row (the 0). Then it reads the query as
+-- import_messages() does, and returns the conflicts.
 CREATE FUNCTION @extschema@.find_import_conflicts(
     subscriber text,
     query text,
@@ -167,8 +180,9 @@ COMMENT ON FUNCTION @extschema@.find_import_conflicts(text, text, text) IS
     'Lists the messages that import_messages() would reject; writes nothing. Errors: those of the query, 22023 '
     'invalid argument, 42501 not the owner, 55000 not at READ COMMITTED';
 
--- Checks the arguments, and the columns of the user's query without reading a row (the 0). Then it converts the columns
--- with idempotency_import_source(), and inserts the records with idempotency_import_history().
+-- Records the messages that a subscriber applied before it used the extension, so that their redeliveries are
+-- recognized. It checks the arguments, and the columns of the user's query without reading a row (the 0). Then it
+-- converts the columns with idempotency_import_source(), and inserts the records with idempotency_import_history().
 --
 -- The two subqueries in the WHERE clause check the counts that the insert returns. Each raises its error if its own
 -- condition holds, which rolls the import back. Otherwise it has no row, so that IS NULL is true.
@@ -205,13 +219,16 @@ COMMENT ON FUNCTION @extschema@.import_messages(text, text, text) IS
 -- Does the work of rename_subscriber(): moves a subscriber's rows in the three message tables to new_name.
 -- 1. Lock the three tables.
 -- 2. Return NULL if new_name already has a row in any of them.
--- 3. For each table, build and run a statement that changes the subscriber. It also keeps the row's digest usable, and
---    adjusts its time so that the retention does not end earlier than it would have.
+-- 3. For each table, build and run a statement that changes the subscriber. It also keeps the row's digest usable,
+--    which is the hash that redeliveries are compared with, and adjusts its time so that the retention does not end
+--    earlier than it would have.
 --
 -- Citus cannot update a distribution column, so there the rows are copied and then deleted. The copy takes its columns
 -- from the catalog, because the table's owner may have added some.
 --
 -- In the statement, $1 is the old name, $2 the new name, $3 the old name as JSON for a digest, and $4 the current time.
+-- accepted_position is never purged, so it has no summaries to reset. On Citus the new rows have the current time, so
+-- no reset is needed either.
 CREATE FUNCTION @extschema@.idempotency_rename_history(
     subscriber text,
     new_name text
@@ -308,9 +325,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_rename_history(text, text) IS
     'Internal: renames a subscriber and returns the number of its records, NULL if the new name has records, for '
     'rename_subscriber()';
 
--- Only the new name is validated in full, so that records under a name that is no longer valid can still be moved.
--- idempotency_rename_history() returns NULL if the new name is taken, and the subquery then raises the error. Otherwise
--- the subquery has no row, so that IS NULL is true.
+-- Moves a subscriber's records to a new name, and returns their number. Only the new name is validated in full, so that
+-- records under a name that is no longer valid can still be moved. idempotency_rename_history() returns NULL if the new
+-- name is taken, and the subquery then raises the error. Otherwise the subquery has no row, so that IS NULL is true.
 CREATE FUNCTION @extschema@.rename_subscriber(
     subscriber text,
     new_name text

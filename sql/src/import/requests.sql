@@ -1,4 +1,14 @@
 -- Imports requests from an application's existing key table. For the owner of the extension's tables.
+--
+-- The user supplies the rows as the text of a query, and query_path is the search_path with which it runs.
+-- idempotency_import_source() wraps that query to convert its columns, and adds the column invalid, which describes any
+-- value that cannot be converted. A conflict is a reason why a row cannot be imported.
+--
+-- A key is held if a running transaction has inserted it and not yet committed, so that inserting it again would wait.
+-- A batch is a set of parallel arrays, such as scopes and keys, with one element per request.
+--
+-- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
+-- The reason names the error for programs, and is NULL if it has no such name.
 
 -- Does the work of import_requests(), which the user calls until it returns 0. So written may be 0 only if no key is
 -- left to import, even if running transactions hold some of the keys. The outer loop therefore makes up to two passes:
@@ -52,6 +62,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_write_requests(text, text, int4, tex
 -- Raises an error unless the caller is the table owner, the operation can be imported, and the user's query returns six
 -- columns that can be cast to the listed types. That last check reads at most max_rows rows, with query_path as the
 -- search_path.
+--
+-- idempotency_imported() validates one row of an import. Here it gets a dummy scope and key ('-'), no request, the
+-- response 0 and the status 200, so any conflict concerns the operation.
 CREATE FUNCTION @extschema@.idempotency_require_import(
     operation text,
     query text,
@@ -92,6 +105,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_request_import_source(text, text, text) IS
     'Internal: validates the arguments of a request import and returns its source query';
 
+-- Lists the rows that import_requests() would reject or skip, so that the owner can correct them first. Keys that
+-- already have a record are not checked. The NULL is max_rows: every row is read.
 CREATE FUNCTION @extschema@.find_request_import_conflicts(
     operation text,
     query text,
@@ -114,6 +129,9 @@ COMMENT ON FUNCTION @extschema@.find_request_import_conflicts(text, text, text) 
     'Lists the requests that import_requests() would reject, and those without a response, which it skips; writes '
     'nothing. Errors: those of the query, 22023 invalid argument, 42501 not the owner';
 
+-- Imports up to max_rows requests in the caller's transaction, and returns their number. The owner repeats the call
+-- until it returns 0. idempotency_request_import_source() checks the caller and the other arguments, and wraps the
+-- query.
 CREATE FUNCTION @extschema@.import_requests(
     operation text,
     query text,

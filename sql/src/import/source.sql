@@ -1,4 +1,7 @@
 -- Converts the columns of an import's query, for the import of requests and of messages.
+--
+-- A conflict is a reason why a row cannot be imported. An import reports conflicts for all rows, so a conversion must
+-- not raise an error at the first invalid value.
 
 -- This function and the next two return NULL for an invalid value, so that an import can list the row as a conflict
 -- instead of failing. There is one per type, because another role's overload could capture the calls of a polymorphic
@@ -16,6 +19,7 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_jsonb(text) IS
     'Internal: converts text to jsonb, or returns NULL if it is not valid';
 
+-- Returns NULL if the text is not a valid int4, so that an import can list the row as a conflict instead of failing.
 CREATE FUNCTION @extschema@.idempotency_import_int4(value text) RETURNS int4
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -87,6 +91,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
 -- 2. Choose each column's conversion: a plain cast, or idempotency_import_TYPE() if a value could be invalid.
 -- 3. Warn about a column whose meaning the conversion may change: an identifier that did not compare like text, or a
 --    time without a zone.
+--
+-- A value could be invalid if its type has no cast to the target, or is one of those listed, whose cast can fail or
+-- round. The function also clears idempotency_import.has_warned, so that each import can warn once about an ambiguous
+-- date.
 CREATE FUNCTION @extschema@.idempotency_import_source(
     query text,
     query_path text,

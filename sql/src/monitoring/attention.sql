@@ -1,8 +1,17 @@
 -- What needs an operator's attention, and how to end it. The notes at the top of views.sql apply here too.
+--
+-- An attempt performs an effect outside the database, by calling a provider. Its worker holds it for a limited time,
+-- the lease. If the outcome is not recorded, an operator asks the provider and passes a verdict to reconcile_attempt().
+-- An attempt that needs attention has one of these kinds:
+--
+--   unknown   it is marked as having an unknown outcome
+--   stale     its lease has expired, or it was released although it may have called the provider
+--   retrying  it has been run three or more times, and its client is still retrying
+--   released  it is free for another run and has no outcome in doubt, but no retry came within the retention
 
 -- Returns the statement that an operator should run next for a kind of row in idempotency_attention, or NULL if this
--- function has none. For an attempt, that is a call of reconcile_attempt() that lists the verdicts possible for the
--- kind. The row of pg_class only supplies the extension's schema.
+-- function has none. For an attempt, that is a call of reconcile_attempt() with placeholders to fill in; that for the
+-- verdict lists the ones possible for the kind. The row of pg_class only supplies the extension's schema.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_next_statement(
     kind text,
@@ -135,6 +144,8 @@ COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
 -- 3. Operations whose expired records have not been purged.
 --
 -- The last two belong to no scope, so they need access to all scopes, for which idempotency_has_access() takes NULL.
+--
+-- idempotency_before(retention, '0') is the current time less the retention.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,

@@ -1,5 +1,12 @@
 -- Explains the state of a key.
+--
+-- An attempt is a request whose effect is outside the database. Its worker holds it until lease_until, which is
+-- -infinity once the worker has released it. An operation is reconciled if its attempts with an unknown outcome wait
+-- for a verdict from reconcile_attempt(), instead of being purged.
 
+-- Reads a key's record without its request and response, and finds any uncommitted transaction that holds the key.
+-- state is NULL if no record is visible. holder is that transaction's ID or, if it runs on another Citus node, the
+-- negated ID of that node.
 CREATE FUNCTION @extschema@.idempotency_look(
     scope text,
     operation text,

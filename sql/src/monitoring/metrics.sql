@@ -1,5 +1,7 @@
 -- The metrics of each operation. The notes at the top of views.sql apply here too.
 
+-- The idempotency_metrics of earlier versions calls this function instead of idempotency_call_counts(). It has no
+-- column without_key, so while calls are counted, it returns that count as text in not_counted_because.
 CREATE FUNCTION @extschema@.idempotency_counters() RETURNS TABLE (
     operation text,
     counted_since timestamptz,
@@ -18,6 +20,8 @@ AS 'MODULE_PATHNAME', 'idempotency_counters_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: like idempotency_call_counts(), for the idempotency_metrics of earlier versions';
 
+-- Returns this server's counters from shared memory, one row per operation. The comments on the columns of
+-- idempotency_metrics describe them. oldest_replay is the age of the oldest replayed record, in microseconds.
 CREATE FUNCTION @extschema@.idempotency_call_counts() RETURNS TABLE (
     operation text,
     counted_since timestamptz,
@@ -43,6 +47,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_call_counts() IS
 --
 -- If calls are not counted, idempotency_call_counts() returns a single row, with no operation and the reason. The
 -- counters are then NULL instead of 0. Only a user with the access level read for all scopes sees any rows.
+--
+-- An attempt's unsettled_from is the end of its lease, so a future time means that it is running. Its kind is NULL
+-- unless it needs attention.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_metrics WITH (security_barrier) AS
     WITH counter AS (

@@ -12,7 +12,7 @@
 -- The main query is a UNION ALL of five checks: invalid rows and duplicate keys, incomplete indexes, changed table
 -- definitions, the installation, and unsafe trigger functions. Each check returns the columns that the alias p names at
 -- the end. It identifies its table either by OID, in records, or by name. The check's number and n only sort the
--- result.
+-- result. rows is the number of affected rows, or NULL for a problem that does not concern rows.
 -- Both editions.
 CREATE FUNCTION @extschema@.verify_idempotency() RETURNS TABLE (
     table_name text,

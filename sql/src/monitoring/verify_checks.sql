@@ -53,8 +53,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_count_rows(regclass, text, text[]) I
     'Internal: number of rows that meet each condition, and of duplicate keys, read without indexes, for '
     'verify_idempotency()';
 
--- verify_idempotency() finds a damaged index by comparing this function's result with idempotency_places_by_index()'s.
--- The settings force a sequential scan of the given table. condition is the predicate of a partial index, or true.
+-- Returns the ctids of the rows of the table records that meet condition, which is the predicate of a partial index, or
+-- true. The settings force a sequential scan. verify_idempotency() reports an index as damaged if
+-- idempotency_places_by_index() misses any of these rows.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_places_by_table(
     records regclass,

@@ -3,6 +3,12 @@
 -- A view reads the tables with its owner's privileges, but calls functions as the current user, so those functions
 -- decide which rows the user sees. A view first asks whether the user has access to all scopes, in a subquery that
 -- runs only once, and otherwise checks each row's scope. On Citus, idempotency_distribute_views() redefines the views.
+--
+-- In idempotency_has_access(), a NULL scope stands for all scopes.
+--
+-- A tombstone is a record in the state gone, which keeps only the key, so that a retry is rejected. A late transaction
+-- is one that was prepared, or that committed more than a second after it wrote a record. idempotency_late_transaction
+-- lists them, so that the retention of their records counts from the commit instead of the stored time.
 
 CREATE FUNCTION @extschema@.idempotency_has_access(
     access text,
@@ -127,6 +133,10 @@ COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
 -- The planner would assume a tenth of each table and thousands of operations, and JIT compilation would then take
 -- longer than the query. The LIMIT clauses, which no sample reaches, and passing g through an array keep its cost
 -- estimate low.
+--
+-- idempotency_before() subtracts its two intervals from the current time, so forgotten_before applies to tombstones.
+-- idempotency_fate() is NULL for a record that a purge would keep. REPEATABLE (1) fixes the sample's seed, so that the
+-- estimates do not vary by chance between two reads.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (

@@ -1,5 +1,14 @@
 -- Purging of expired records, by the rule in idempotency_fate(). The library runs the statements and caches their
 -- plans.
+--
+-- A purge passes over the blocks of the four record tables in batches, and one complete pass is a round. A record is
+-- due once its operation's retention has passed. The purge then deletes it, or leaves a tombstone for the tombstone
+-- retention. A tombstone is a record in the state gone, which keeps only the key, so that a retry is rejected. A
+-- summary says until when no record in a range of blocks can be due, so that rounds can skip the range.
+--
+-- A late transaction is one that was prepared, or that committed more than a second after it wrote a record.
+-- idempotency_late_transaction lists them, so that the retention of their records counts from the commit instead of the
+-- stored time.
 
 -- Both editions.
 CREATE TABLE @extschema@.idempotency_purge_state (
@@ -54,6 +63,10 @@ COMMENT ON TRIGGER idempotency_purge_state_replicated ON @extschema@.idempotency
 --
 -- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
 -- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
+--
+-- A row's period is from started_at to seen_at, and last_transaction_id is NULL if it has a single ID. IDs are
+-- converted through text, because xid has no cast to an integer. IS TRUE makes a row without seen_at count as not
+-- expired.
 CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -111,6 +124,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS
 -- A purge calls this function before each round, which is one pass over all record tables. The first statement makes
 -- idempotency_purge_state list exactly the current tables, or their leaf partitions, and deletes the summaries of any
 -- others. The second compacts the late transactions, and the third returns the new round's number.
+--
+-- pg_partition_tree() has no rows for an ordinary table, so COALESCE then takes the table itself. ON CONFLICT allows
+-- for another purge that begins a round concurrently.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -140,6 +156,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_begin_round() IS
     'Internal: begins a round of purging, and returns its number';
 
+-- Yields the CPU, and always returns true, so that a purge's statement can call it for each record in its WHERE clause.
 CREATE FUNCTION @extschema@.idempotency_offer_processor() RETURNS bool
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_offer_processor_0_1';
@@ -171,7 +188,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text)
 --
 -- 1. source builds the select list that reads a record's operation, state and completion time from this table, as r.
 --    t.state is an SQL expression, in which {schema} stands for the extension's schema, and t.completed_at is a name.
--- 2. contract has the retentions of the operations that the table can hold.
+-- 2. contract has the retentions of the operations that the table can hold. idempotency_retentions() maps each
+--    operation to the pair [retention, tombstone retention].
 -- 3. summary reads each range, and computes the earliest time at which one of its records is due. Pending and
 --    unknown records do not count, because the scan of blocks never purges them.
 --

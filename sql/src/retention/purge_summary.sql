@@ -3,6 +3,9 @@
 --
 -- A range has 128 blocks. Only the purge that has locked a table's row in idempotency_purge_state changes its
 -- summaries.
+--
+-- A record is due once its retention has passed, and a round is one pass of the purge over all record tables. A
+-- tombstone is what a purge can leave of a record: only the key, until the tombstone retention has passed too.
 
 CREATE TABLE @extschema@.idempotency_purge_summary (
     relation regclass NOT NULL,
@@ -35,6 +38,7 @@ COMMENT ON TRIGGER idempotency_purge_summary_replicated ON @extschema@.idempoten
 -- An import writes records with past times, which can be due in a range that a summary lets the purge skip. So imports,
 -- like reset_purge_summaries(), call this function. It inserts a marker, a row without first_block, for the named table
 -- or for each of its leaf partitions. The next round finds the marker, and deletes all summaries of that table.
+-- pg_partition_tree() has no rows for an ordinary table, so COALESCE then takes the table itself.
 CREATE FUNCTION @extschema@.idempotency_reset_summaries(table_name text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -52,7 +56,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_reset_summaries(text) IS
     'Internal: makes the next purge read a whole table, after records were written with past times';
 
 -- Returns an object such as {"pay:v1": [86400, null]}, which maps each operation to its retention and its tombstone
--- retention. As one value, the retentions can be hashed into a summary's fingerprint.
+-- retention, in seconds. An operation without a retention is never purged, and is left out. As one value, the
+-- retentions can be hashed into a summary's fingerprint.
 CREATE FUNCTION @extschema@.idempotency_retentions() RETURNS jsonb
 LANGUAGE sql STABLE PARALLEL SAFE
 SET search_path = pg_catalog, pg_temp
@@ -97,7 +102,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_expire_summaries(regclass) IS
 
 -- When a purge turns a record into a tombstone, the new row version can land in any block. That block's summary does
 -- not account for it, and could make later rounds skip the tombstone when it is due. So the purge passes the ctids of
--- its new tombstones to this function. With NULL, it does nothing.
+-- its new tombstones to this function, which deletes the summaries of their ranges, so that those are read again. With
+-- NULL, it does nothing.
 CREATE FUNCTION @extschema@.idempotency_drop_summaries(records regclass, tombstones tid[]) RETURNS void
 LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

@@ -1,5 +1,8 @@
 -- Purging of attempts that never finished, for operations with "reconcile": false. These records have no completion
 -- time, so the scan of blocks in purge.sql passes over them. Both editions and Citus use this step instead.
+--
+-- An attempt's worker holds it for a limited time, the lease, or releases it earlier. A purged attempt is deleted or,
+-- if the contract has a tombstone retention, becomes a tombstone, which keeps only the key so that a retry is rejected.
 
 -- A purge calls this function before it scans the given table, idempotency_record or one of its partitions. If an
 -- operation has "reconcile": false, nobody settles its unfinished attempts, so their retention counts from the end of
@@ -8,8 +11,24 @@
 -- 1. lists the expired attempts without locking them, grouped by shard;
 -- 2. for each group, locks the attempts, deletes them or turns them into tombstones, and deletes their history.
 --
--- It returns once it has purged max_rows. The steps are separate and built at run time because Citus locks rows only in
--- a statement that names a single shard by constants. Without Citus, there is one group.
+-- It returns once it has purged max_rows, with the ctids of the new tombstones. The steps are separate and built at run
+-- time because Citus locks rows only in a statement that names a single shard by constants. Without Citus, there is one
+-- group.
+--
+-- An attempt has expired if its lease ended before expired_before, the current time less the retention.
+-- forgotten_before is earlier by the tombstone retention. A contract is skipped if another transaction is changing it,
+-- or if idempotency_are_positive() finds an interval that is zero or negative in seconds. The latter is invalid, so the
+-- operation's records are kept, and verify_idempotency() reports it.
+--
+-- With the names of the parts in place of their placeholders, the two queries that select attempts are:
+--
+--   step 1        ... FROM ONLY records WHERE (range of leases) AND is_unfinished AND ended_at < $1
+--                 LIMIT (rows still wanted + 100) ... GROUP BY shard_id
+--   lock_records  SELECT ctid, ended_at_in_shard FROM ONLY records WHERE record_in_shard AND ctid = ANY (shard.items)
+--                 AND (is_unfinished AND ended_at_in_shard < $1) IS TRUE LIMIT (rows still wanted)
+--
+-- IS TRUE changes no result. It keeps the planner from using the conditions inside it for an index scan, which could
+-- read many more rows than the listed candidates.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
     records regclass,

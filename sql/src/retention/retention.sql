@@ -1,4 +1,11 @@
 -- Retention of records and tombstones. idempotency_fate() has the rule for finished records.
+--
+-- An operation's contract can give its finished records a retention, after which a purge removes them. With a tombstone
+-- retention, the purge first leaves a tombstone for that much longer. A tombstone is a record in the state gone, which
+-- keeps only the key, so that a retry is rejected. An abandoned key is one that was canceled, so that its request is
+-- never performed.
+--
+-- The built-in operations, which are debits, credits and accepted messages, each have a dedicated table of records.
 
 -- The SQL edition has its own version.
 CREATE TABLE @extschema@.idempotency_late_transaction (
