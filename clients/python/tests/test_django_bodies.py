@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import random
+from functools import partial
 
 import pytest
 from attempt_support import route
@@ -21,9 +22,10 @@ from body_support import (
     wsgi_sender,
 )
 from django.conf import settings
-from django.core.files.uploadhandler import FileUploadHandler, StopUpload
+from django.core.files.uploadhandler import FileUploadHandler, MemoryFileUploadHandler, StopUpload
 from django.core.handlers.wsgi import LimitedStream, WSGIHandler
 from django.http import UnreadablePostError
+from django.http.multipartparser import MultiPartParser
 from pg_idempotency.django import idempotent
 from pg_idempotency.http import Part, multipart_digest
 from rest_framework import parsers, views
@@ -118,18 +120,39 @@ def test_content_length_may_be_an_upper_bound(case, mode):
 
 
 @pytest.mark.parametrize("size", [10, 10_000])
-def test_compressed_form_is_compared_by_its_parts(case, mode, size):
-    """This is also the digest of the form that an upload handler or middleware gets by decompressing the body."""
+def test_compressed_form_is_compared_as_bytes(case, mode, size):
     send, noise = django_sender(case, mode, lambda request: request.body), random.Random(1).randbytes(size)
-    first, other = (noise + end * 100 for end in (b"1", b"2"))
-    assert_protected(send, gzip.compress(upload(first)), gzip.compress(upload(other)), **GZIP)
-    assert case.find("request")["body"] == multipart_digest([Part("file", [first], "a.txt")])
+    assert_protected(send, *(gzip.compress(upload(noise + end * 100)) for end in (b"1", b"2")), **GZIP)
 
 
-@pytest.mark.parametrize("count", [0, 2 * settings.DATA_UPLOAD_MAX_NUMBER_FIELDS], ids=["no form", "too many fields"])
-def test_compressed_body_that_django_cannot_parse_is_compared_as_bytes(case, mode, count):
-    bodies = [gzip.compress(digit + b"\r\n" + multipart(*[(b'name="a"', b"1")] * count)) for digit in (b"1", b"2")]
-    assert_protected(django_sender(case, mode, lambda request: request.body), *bodies, **GZIP)
+class Decompressing(FileUploadHandler):
+    def handle_raw_input(self, stream, meta, *_):
+        data = gzip.decompress(stream.read())
+        return MultiPartParser(meta, io.BytesIO(data), [MemoryFileUploadHandler()]).parse()
+
+
+@pytest.mark.parametrize("level", [0, 9])
+def test_upload_that_a_handler_decompresses_is_compared_as_a_form(case, mode, handlers, level):
+    """Level 0 keeps the boundary legible, as any level does for a photo."""
+    handlers.insert(0, f"{__name__}.Decompressing")
+    compress, content = partial(gzip.compress, compresslevel=level), b"1" * 2000
+    send = django_sender(case, mode, read_file)
+    assert_protected(send, compress(upload(content)), compress(upload(content + b"2")), **GZIP)
+    assert send(compress(upload(content, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
+    assert case.find("request")["body"] == multipart_digest([Part("file", [content], "a.txt")])
+
+
+def test_compressed_form_with_a_legible_part_is_compared_as_bytes_in_rest_framework(case, mode):
+    class Upload(views.APIView):
+        @idempotent(scope=lambda _: case.scope, mode=mode, unused_transaction="ignore")
+        def post(self, request):
+            return Response(gzip.decompress(request.body))
+
+    def compressed(amount):
+        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
+
+    route(Upload.as_view())
+    assert_protected(wsgi_sender(WSGIHandler()), compressed(b"1"), compressed(b"9"), **GZIP)
 
 
 def test_body_that_is_no_form_is_compared_as_bytes(case, mode):

@@ -2,16 +2,16 @@
 
 import gzip
 import io
+import random
 from functools import cached_property, partial
 from importlib.metadata import version
 
 import flask
 import pytest
-import werkzeug
 from body_support import CUT, FORM, MULTIPART, Socket, assert_protected, both_modes, flask_sender, multipart, upload
-from pg_idempotency._http import body as body_checks
 from pg_idempotency.flask import _request
 from pg_idempotency.http import Part, multipart_digest
+from werkzeug.formparser import FormDataParser
 
 pytestmark = both_modes
 GZIP = {"HTTP_CONTENT_ENCODING": "gzip"}
@@ -95,33 +95,24 @@ def decompress_body(request):
     return gzip.decompress(request.get_data())
 
 
-def test_compressed_form_is_compared_by_its_parts(case, mode):
+def test_compressed_form_is_compared_as_bytes(case, mode):
     send = flask_sender(case, mode, decompress_body)
     assert_protected(send, gzip.compress(upload(b"1" * 100)), gzip.compress(upload(b"2" * 100)), **GZIP)
-    assert send(gzip.compress(upload(b"1" * 100, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
 
 
-@pytest.mark.parametrize("encoding", ["gzip", "unknown"])
-def test_form_that_cannot_be_decompressed_is_compared_as_bytes(case, mode, monkeypatch, encoding):
-    content_size = 100
-    monkeypatch.setattr(body_checks, "MAX_REQUEST_BYTES", content_size)
-    bodies = [gzip.compress(upload(digit * content_size)) for digit in (b"1", b"2")]
-    assert_protected(flask_sender(case, mode, decompress_body), *bodies, HTTP_CONTENT_ENCODING=encoding)
-    assert case.find("request")["body"].startswith("bytes:")
+def test_compressed_form_above_the_parsers_memory_limit_reaches_the_view(case, mode):
+    limit = 1000
+    kind = type("Limited", (flask.Request,), {"max_form_memory_size": limit})
+    bodies = [gzip.compress(upload(random.Random(seed).randbytes(2 * limit).hex().encode())) for seed in (1, 2)]
+    send = flask_sender(case, mode, decompress_body, prepare=lambda app: setattr(app, "request_class", kind))
+    assert_protected(send, *bodies, **GZIP)
 
 
-def test_compressed_form_above_the_limits_reaches_the_view(case, mode):
-    too_many = werkzeug.Request.max_form_parts + 1
-    bodies = [gzip.compress(multipart(*[(b'name="a"', digit)] * too_many)) for digit in (b"1", b"2")]
-    assert_protected(flask_sender(case, mode, decompress_body), *bodies, **GZIP)
-
-
-def test_compressed_form_is_not_compared_by_its_legible_part(case, mode):
+def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode):
     """Deflate stores incompressible data unchanged, so the parser can find the last file."""
 
     def compressed(amount):
-        field = b'--b\r\nContent-Disposition: form-data; name="amount"\r\n\r\n' + amount
-        return gzip.compress(field) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
+        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
 
     assert_protected(flask_sender(case, mode, decompress_body), compressed(b"1"), compressed(b"9"), **GZIP)
 
@@ -141,8 +132,15 @@ class DecompressingParser(flask.Request):
         return gzip.GzipFile(fileobj=super()._get_stream_for_parsing())
 
 
+class DecompressingParserClass(flask.Request):
+    class form_data_parser_class(FormDataParser):  # noqa: N801
+        def parse(self, stream, *arguments):
+            return super().parse(gzip.GzipFile(fileobj=stream), *arguments)
+
+
 @pytest.mark.parametrize(
-    ("kind", "level"), [(DecompressingStream, 9), (DecompressingParser, 9), (DecompressingParser, 0)]
+    ("kind", "level"),
+    [(DecompressingStream, 9), (DecompressingParser, 9), (DecompressingParser, 0), (DecompressingParserClass, 0)],
 )
 def test_upload_that_a_request_class_decompresses_is_compared_as_a_form(case, mode, kind, level):
     """Level 0 keeps the boundary legible, as any level does for a photo."""

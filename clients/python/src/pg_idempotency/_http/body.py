@@ -1,13 +1,8 @@
 """Recognizes a request body that is cut or could not be read. Its fingerprint would not identify the request."""
 
 import re
-from collections.abc import Callable
-from contextlib import suppress
 
 from ..errors import ConfigurationError, InvalidArgumentError, setup_error
-from .encoding import decode
-from .fingerprint import bytes_digest
-from .route import MAX_REQUEST_BYTES
 
 # This leaves room for a preamble, and for delimiters with the longest boundary, which has 70 characters.
 MAX_EMPTY_FORM_BYTES = 1024
@@ -44,14 +39,3 @@ def is_empty_form(data: bytes) -> bool:
 def is_compressed_form(data: bytes, content_encoding: str | None) -> bool:
     """Whether no middleware has decoded a multipart body. A parser would find the parts that compression has kept."""
     return bool(data) and (content_encoding or "identity") != "identity" and not starts_with_delimiter(data)
-
-
-def compressed_form_digest(data: bytes, content_encoding: str, digest_parts: Callable[[bytes], str | None]) -> str:
-    """Hashes the form in a compressed body, or else its bytes. `digest_parts` returns None if it finds no part.
-
-    Only the application knows whether its own parser decompresses. A private copy gives the same digest either way.
-    """
-    with suppress(ValueError):
-        if digest := digest_parts(decode(data, content_encoding, MAX_REQUEST_BYTES)):
-            return digest
-    return bytes_digest([data])

@@ -1,4 +1,4 @@
-"""Decompresses a response for `is_failure` or a retry that does not accept its encoding, and a form to compare it."""
+"""Decompresses a response for `is_failure`, or for a retry that does not accept its encoding."""
 
 import gzip
 import re
@@ -19,13 +19,16 @@ _REFUSED = re.compile(r"\s*q\s*=\s*0(\.0*)?\s*")
 def acceptable(response: Response, accept_encoding: str | None, limit: int) -> Response:
     """Decodes the body, up to `limit` bytes, unless the retry accepts its encoding. Raises `NotAcceptableError`."""
     header = ",".join(value for name, value in response.headers if name.lower() == "content-encoding")
+    codings = [coding for coding in map(_name, header.split(",")) if coding not in ("", "identity")]
     items = (item.partition(";") for item in (accept_encoding or "").lower().split(","))
     accepted = {_name(coding): not _REFUSED.fullmatch(weight) for coding, _, weight in items}
-    if not response.body or all(accepted.get(coding, accepted.get("*")) for coding in _codings(header)):
+    if not response.body or all(accepted.get(coding, accepted.get("*")) for coding in codings):
         return response
+    body = response.body
     try:
-        body = decode(response.body, header, limit)
-    except ValueError as error:
+        for coding in reversed(codings):
+            body = _decode(coding, body, limit)
+    except Exception as error:  # The decoders' errors have no other common class.
         if accept_encoding is None:  # RFC 9110 allows any encoding then, although many clients decode none.
             return response
         raise NotAcceptableError(f"the stored response is encoded as {header}; add that to Accept-Encoding") from error
@@ -45,26 +48,13 @@ def for_is_failure(response: Response, limit: int) -> Response:
         return response
 
 
-def decode(body: bytes, content_encoding: str, limit: int) -> bytes:
-    """Raises ValueError if the body is invalid, its decoder is not installed, or the result exceeds `limit` bytes."""
-    try:
-        for coding in reversed(_codings(content_encoding)):
-            body = _decode(coding, body, limit)
-    except Exception as error:  # The decoders' errors have no other common class.
-        raise ValueError(f"could not decode {content_encoding}") from error
-    return body
-
-
-def _codings(content_encoding: str) -> list[str]:
-    return [coding for coding in map(_name, content_encoding.split(",")) if coding not in ("", "identity")]
-
-
 def _name(coding: str) -> str:
     coding = coding.strip().lower()
     return "gzip" if coding == "x-gzip" else coding
 
 
 def _decode(coding: str, body: bytes, limit: int) -> bytes:
+    """Decompresses a body. Raises ValueError if no decoder is installed, or for a result above `limit` bytes."""
     limit = min(limit, 2**30)  # The decoders need an integer, and max_response_bytes can be infinite.
     if coding == "gzip":
         decoded, complete = gzip.GzipFile(fileobj=BytesIO(body)).read(limit + 1), True

@@ -43,7 +43,7 @@ OPTIONAL = [
     "sqlalchemy.pool:QueuePool _invalidate _max_overflow",
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
     "starlette.requests:Request _form",
-    "werkzeug.wrappers.request:Request _cached_data",
+    "werkzeug.wrappers.request:Request _cached_data _get_stream_for_parsing _load_form_data",
 ]
 _LISTENERS = "sqlalchemy.event.attr._ListenerCollection"
 _listening = Lock()
@@ -202,6 +202,11 @@ def has_lost_body(request: object) -> bool:
     return getattr(request, "_read_started", False) and not (hasattr(request, "_body") or hasattr(request, "_files"))
 
 
+def has_parsed_form(request: object) -> bool:
+    """Whether a Django request already has its form."""
+    return hasattr(request, "_files")
+
+
 def is_ninja_operation(view: object) -> bool:
     return hasattr(view, "_ninja_operation")
 
@@ -211,9 +216,20 @@ def has_cached_data(request: object) -> bool:
     return hasattr(request, "_cached_data")
 
 
+def defines_form_parsing(class_or_request: object) -> bool:
+    """Whether the object itself has one of the attributes with which Werkzeug obtains a form."""
+    public = "form", "form_data_parser_class", "make_form_data_parser"
+    return any(name in class_or_request.__dict__ for name in (*public, "_load_form_data", "_get_stream_for_parsing"))
+
+
 def has_cached_form(request: object) -> bool:
     """Whether Starlette's form() has parsed the body."""
     return getattr(request, "_form", None) is not None
+
+
+def forget_form(request: Any) -> None:
+    """Makes Starlette's next form() parse the body again, with the limits of that call."""
+    request._form = None
 
 
 def route_dependant(scope: Any) -> Any:

@@ -2,15 +2,13 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import partial
 from io import BytesIO
 from typing import Any
 
-from django.core.exceptions import RequestDataTooBig, SuspiciousOperation
+from django.core.exceptions import RequestDataTooBig
 from django.core.files import File
-from django.core.files.uploadhandler import TemporaryFileUploadHandler
 from django.http import HttpRequest, RawPostDataException
-from django.http.multipartparser import MultiPartParser, MultiPartParserError
+from django.http.multipartparser import MultiPartParser
 from django.utils.datastructures import MultiValueDict
 from django.utils.encoding import force_bytes
 
@@ -19,7 +17,6 @@ from .._database.drivers import is_instance
 from .._http.body import (
     MAX_EMPTY_FORM_BYTES,
     already_read_error,
-    compressed_form_digest,
     is_compressed_form,
     is_empty_form,
     starts_with_delimiter,
@@ -27,9 +24,11 @@ from .._http.body import (
 from .._http.fingerprint import MULTIPART, bytes_digest, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from .._support.log import warn_once
-from .._support.private_names import has_lost_body, wrapped_request
+from .._support.private_names import has_lost_body, has_parsed_form, wrapped_request
 from ..errors import InvalidArgumentError, RequestTooLargeError
 from ._input import check_whole
+
+_FRAMEWORKS = "django.", "rest_framework."
 
 
 def request_of(arguments: tuple[Any, ...]) -> Any:
@@ -110,17 +109,15 @@ def _ninja_test_fingerprint(request: Any, max_request_bytes: int) -> dict[str, s
 
 
 def _multipart_digest(request: Any, length: int) -> str:
-    """Hashes the form that the view will get, or else a compressed form, or the bytes of a body that is no form."""
+    """Hashes the form that the view will get, or else the bytes of a body that is no form, such as a compressed one."""
     if has_lost_body(django_request(request)):  # Django would return an empty form.
         raise RawPostDataException
     data = None
     if length <= MAX_REQUEST_BYTES:
         with suppress(RawPostDataException, RequestDataTooBig):
             data = request.body  # Keeps the bytes for a view that reads them.
-    encoding = request.META.get("HTTP_CONTENT_ENCODING")
-    # A parser of REST framework may decompress the body.
-    if data and is_compressed_form(data, encoding) and not is_api_request(request):
-        return compressed_form_digest(data, encoding, partial(_digest_private_form, request))
+    if data and is_compressed_form(data, request.META.get("HTTP_CONTENT_ENCODING")) and not _has_own_parser(request):
+        return bytes_digest([data])
     fields, files = _multipart_form(request)
     check_whole(django_request(request))
     if not (fields or files) and (length > MAX_EMPTY_FORM_BYTES if data is None else not is_empty_form(data)):
@@ -133,19 +130,13 @@ def _multipart_digest(request: Any, length: int) -> str:
     return http.multipart_digest(_parts(fields, files))
 
 
-def _digest_private_form(request: HttpRequest, data: bytes) -> str | None:
-    """The application's upload handlers do not run, because they may store a file or count it against a quota."""
-    meta = request.META | {"CONTENT_LENGTH": len(data)}
-    try:
-        fields, files = MultiPartParser(meta, BytesIO(data), [TemporaryFileUploadHandler()], request.encoding).parse()
-    except (MultiPartParserError, SuspiciousOperation):
-        return None
-    try:
-        return http.multipart_digest(_parts(fields, files)) if fields or files else None
-    finally:
-        for name in files:
-            for upload in files.getlist(name):
-                upload.close()
+def _has_own_parser(request: Any) -> bool:
+    """Whether the application takes part in parsing the form, and so may decompress it."""
+    inner = django_request(request)
+    steps = [inner.parse_file_upload, *(handler.handle_raw_input for handler in inner.upload_handlers)]
+    if is_api_request(request):
+        steps += [parser.parse for parser in request.parsers]
+    return has_parsed_form(inner) or not all(step.__module__.startswith(_FRAMEWORKS) for step in steps)
 
 
 def _multipart_form(request: Any) -> tuple[Any, Any]:

@@ -7,7 +7,6 @@ handler's own call decides about the limits.
 import re
 import weakref
 from collections.abc import AsyncIterator, Iterator
-from copy import copy
 from functools import partial
 from io import BytesIO
 from tempfile import SpooledTemporaryFile
@@ -17,12 +16,12 @@ from anyio import to_thread
 from fastapi import Request
 from starlette.datastructures import FormData, UploadFile
 from starlette.exceptions import HTTPException
-from starlette.formparsers import MultiPartException
+from starlette.formparsers import MultiPartException, MultiPartParser
 
 from .._http.body import MAX_EMPTY_FORM_BYTES, is_empty_form
 from .._http.fingerprint import Part, bytes_digest, multipart_digest
 from .._http.route import MAX_REQUEST_BYTES
-from .._support.private_names import has_cached_form
+from .._support.private_names import forget_form, has_cached_form
 
 _CHUNK_BYTES = 65536
 _find_boundary = re.compile(r'boundary\s*=\s*"?([^";]+)', re.IGNORECASE).search
@@ -34,24 +33,42 @@ async def upload_digest(request: Request, length: int) -> str:
     if has_cached_form(request) or not boundary:  # Without a boundary, Starlette raises its usual error.
         return await to_thread.run_sync(multipart_digest, _parts(await request.form()))
     body = await _keep_body(request, length)
+    delimiter = b"--" + boundary[1].encode("latin-1")
     try:
-        form = await copy(request).form()  # A subclass of Request may have its own parser or limits.
-    except (HTTPException, MultiPartException, ValueError):
-        # The handler may have higher limits than the defaults, but a key must not make us use that much memory.
-        form = FormData()
-    return await to_thread.run_sync(_digest_and_close, form, body, b"--" + boundary[1].encode("latin-1"))
-
-
-def _digest_and_close(form: FormData, body: IO[bytes], delimiter: bytes) -> str:
+        form = await MultiPartParser(request.headers, request.stream()).parse()
+    except (MultiPartException, ValueError):
+        return await to_thread.run_sync(_digest, await _form_above_defaults(request), body, delimiter)
     try:
-        body.seek(0)
-        if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
-            return multipart_digest(_parts(form))
-        return bytes_digest(_without_boundary(body, delimiter))
+        return await to_thread.run_sync(_digest, form, body, delimiter)
     finally:
-        for _, value in form.multi_items():
-            if not isinstance(value, str):
-                value.file.close()
+        _close(form)
+
+
+async def _form_above_defaults(request: Request) -> FormData:
+    """Returns an empty form, unless the application's request class accepts more than Starlette's defaults.
+
+    The handler's own call may accept still more, but a key must not make the adapter use that much memory.
+    """
+    try:
+        form = await request.form()
+    except (HTTPException, MultiPartException, ValueError):
+        return FormData()
+    forget_form(request)
+    weakref.finalize(request, _close, form)  # Not earlier, because the class may also give this form to the handler.
+    return form
+
+
+def _digest(form: FormData, body: IO[bytes], delimiter: bytes) -> str:
+    body.seek(0)
+    if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
+        return multipart_digest(_parts(form))
+    return bytes_digest(_without_boundary(body, delimiter))
+
+
+def _close(form: FormData) -> None:
+    for _, value in form.multi_items():
+        if not isinstance(value, str):
+            value.file.close()
 
 
 def _without_boundary(body: IO[bytes], delimiter: bytes) -> Iterator[bytes]:
@@ -70,18 +87,18 @@ async def _keep_body(request: Request, length: int) -> IO[bytes]:
         return BytesIO(await request.body())
     file: Any = SpooledTemporaryFile(_CHUNK_BYTES)  # noqa: SIM115
     weakref.finalize(request, file.close)
-    kept = UploadFile(file)  # It accesses the disk in a thread.
+    copy = UploadFile(file)  # It accesses the disk in a thread.
     async for chunk in request.stream():
-        await kept.write(chunk)
+        await copy.write(chunk)
 
     async def stream() -> AsyncIterator[bytes]:
-        await kept.seek(0)
-        while chunk := await kept.read(_CHUNK_BYTES):
+        await copy.seek(0)
+        while chunk := await copy.read(_CHUNK_BYTES):
             yield chunk
         yield b""
 
     request.stream = stream  # type: ignore[assignment,method-assign]
-    return kept.file
+    return copy.file
 
 
 def _parts(form: FormData) -> Iterator[Part]:

@@ -6,17 +6,14 @@ from io import BytesIO
 from operator import attrgetter
 from typing import Any
 
-from flask import after_this_request, request
-from werkzeug.datastructures import FileStorage, MultiDict
-from werkzeug.exceptions import RequestEntityTooLarge
-from werkzeug.formparser import FormDataParser
+from flask import Request, after_this_request, request
 
 from .. import http
-from .._http.body import already_read_error, compressed_form_digest, cut_error, is_compressed_form, is_empty_form
+from .._http.body import already_read_error, cut_error, is_compressed_form, is_empty_form
 from .._http.fingerprint import MULTIPART, bytes_digest, form_digest
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from .._support.log import warn_once
-from .._support.private_names import has_cached_data
+from .._support.private_names import defines_form_parsing, has_cached_data
 from ..errors import InvalidArgumentError
 from ._input import is_cut
 
@@ -73,7 +70,9 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
             raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
         if is_large_upload and not is_parsed:  # The parser has consumed its bytes.
             raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
-        body = _multipart_digest(data, boundary)
+        stays_compressed = is_compressed_form(data, request.content_encoding) and not _has_own_parser()
+        is_form = not stays_compressed and (request.form or request.files or is_empty_form(data))
+        body = http.multipart_digest(_parts()) if is_form else bytes_digest([data])
     elif is_parsed:  # Flask has parsed it without keeping its bytes.
         body = form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))
     else:
@@ -82,29 +81,10 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     return http.fingerprint(request.method, request.root_path + request.path, request.query_string, body)
 
 
-def _multipart_digest(data: bytes, boundary: str) -> str:
-    """Hashes the form that the view will get, unless the body is compressed and that form may lack some parts."""
-    is_compressed = is_compressed_form(data, request.content_encoding)
-    # If the boundary is not legible, only a parser that decompresses can find a part, and its form is right.
-    may_lack_parts = is_compressed and f"--{boundary}".encode() in data
-    if not may_lack_parts and (request.form or request.files or is_empty_form(data)):
-        return http.multipart_digest(_parts(request.form, request.files))
-    if is_compressed:
-        return compressed_form_digest(data, request.content_encoding, _digest_private_form)
-    return bytes_digest([data])
-
-
-def _digest_private_form(data: bytes) -> str | None:
-    parser = FormDataParser(max_form_memory_size=request.max_form_memory_size, max_form_parts=request.max_form_parts)
-    try:
-        _, fields, files = parser.parse(BytesIO(data), MULTIPART, len(data), request.mimetype_params)
-    except RequestEntityTooLarge:
-        return None
-    try:
-        return http.multipart_digest(_parts(fields, files)) if fields or files else None
-    finally:
-        for _, upload in files.items(multi=True):
-            upload.close()
+def _has_own_parser() -> bool:
+    """Whether the application takes part in parsing the form, and so may decompress it."""
+    subclasses = set(request.__class__.__mro__) - set(Request.__mro__)
+    return defines_form_parsing(request) or any(map(defines_form_parsing, subclasses))
 
 
 def _warn_about_late_limits(applied: tuple[object, ...], response: Any) -> Any:
@@ -141,11 +121,11 @@ def _buffer_chunked_body(limit: int) -> None:
     request.stream = buffer
 
 
-def _parts(fields: MultiDict[str, str], files: MultiDict[str, FileStorage]) -> Iterator[http.Part]:
+def _parts() -> Iterator[http.Part]:
     """Yields the form's fields and files, and restores each file's position for the view. A name can be None."""
-    for name, value in fields.items(multi=True):
+    for name, value in request.form.items(multi=True):
         yield http.Part(name or "", [value.encode()])
-    for name, upload in files.items(multi=True):
+    for name, upload in request.files.items(multi=True):
         position = upload.stream.tell()
         upload.stream.seek(0)
         chunks = iter(partial(upload.stream.read, 65536), b"")
