@@ -160,7 +160,8 @@ LANGUAGE sql SET jit = off AS $$
         SELECT format('GRANT %s TO %s', p.privilege, string_agg(DISTINCT g.role::text, ', '))
           FROM idempotency_grant AS g JOIN idempotency_privilege() AS p USING (access)
          WHERE p.access || ' ' || p.object <> ALL (skipped)
-           -- A privilege that the snapshot shows is not granted again, because it may have been revoked since.
+           -- Skip what the owner has already granted. Granting it again could undo a REVOKE that has committed since
+           -- the snapshot. Another role's grant does not count, because it ends with that role's grant option.
            AND (g.role::oid, p.object) NOT IN (
                SELECT a.grantee, o.object FROM idempotency_sql_acls() AS o, aclexplode(o.acl) AS a
                 WHERE a.grantor = o.owner AND a.privilege_type IN ('EXECUTE', 'SELECT'))

@@ -5,8 +5,8 @@
 -- attempt is committed before a worker calls an external provider, and only it has a run number (the column attempt)
 -- and a token. A replay returns the stored result of a finished record. The operation's contract holds its settings.
 --
--- The column comparison is set only if the extension stored the record with rules for comparing requests. This edition
--- cannot apply them, so it rejects a retry for such a record instead of replaying it.
+-- idempotency_record.comparison is set only if the extension stored the record with rules for comparing requests. This
+-- edition cannot apply them, so it rejects a retry for such a record instead of replaying it.
 --
 -- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
 -- endless loop: after it, the call fails with 40001. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
@@ -360,7 +360,8 @@ BEGIN
         ELSE
             -- The key is new, so it must pass the checks of a first call. It is stored without a request.
             PERFORM idempotency_check_first_call(operation, request_key, NULL, contract);
-            -- A JSON null as comparison marks a message as abandoned. Other records are marked below.
+            -- For accept:v1, the last argument becomes accepted_message.comparison, where a JSON null means abandoned.
+            -- An application's operation ignores it, and gets its state from the UPDATE below.
             created_at := idempotency_insert(wait_ms, scope, operation, request_key, NULL, 'null');
         END IF;
         CONTINUE WHEN created_at IS NULL;

@@ -292,7 +292,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_copy_grants(regnamespace) IS
 --    lets the copy see the grants that commit while it waits for its lock.
 --
 -- In Citus's catalogs, group 0 is the coordinator. A procedure with a SET clause cannot commit, so each transaction
--- sets the search path.
+-- sets the search path. The procedure first reads the extension's schema and the tables' owner from idempotency_grant,
+-- and builds each call of the extension's own functions with that schema.
 CREATE PROCEDURE @extschema@.distribute_idempotency(delegate_calls bool DEFAULT true)
 LANGUAGE plpgsql
 AS $procedure$
