@@ -142,17 +142,25 @@ def test_upload_that_a_handler_decompresses_is_compared_as_a_form(case, mode, ha
     assert case.find("request")["body"] == multipart_digest([Part("file", [content], "a.txt")])
 
 
-def test_compressed_form_with_a_legible_part_is_compared_as_bytes_in_rest_framework(case, mode):
+def with_legible_part(amount):
+    """Deflate stores incompressible data unchanged, so a parser can find the last file."""
+    return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
+
+
+def test_compressed_form_that_middleware_has_parsed_is_compared_as_bytes(case, mode):
+    parse_first = after(lambda request: (request.body, request.FILES))
+    send = django_sender(case, mode, lambda request: request.body, around=parse_first)
+    assert_protected(send, with_legible_part(b"1"), with_legible_part(b"9"), **GZIP)
+
+
+def test_compressed_form_is_compared_as_bytes_in_rest_framework(case, mode):
     class Upload(views.APIView):
         @idempotent(scope=lambda _: case.scope, mode=mode, unused_transaction="ignore")
         def post(self, request):
             return Response(gzip.decompress(request.body))
 
-    def compressed(amount):
-        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
-
     route(Upload.as_view())
-    assert_protected(wsgi_sender(WSGIHandler()), compressed(b"1"), compressed(b"9"), **GZIP)
+    assert_protected(wsgi_sender(WSGIHandler()), with_legible_part(b"1"), with_legible_part(b"9"), **GZIP)
 
 
 def test_body_that_is_no_form_is_compared_as_bytes(case, mode):

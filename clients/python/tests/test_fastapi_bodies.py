@@ -63,7 +63,11 @@ def test_handler_can_accept_a_larger_field(case, mode, framing):
 
 class Generous(Request):
     def form(self, **limits):
-        return super().form(**{"max_fields": 2000} | limits)
+        return super().form(max_fields=2000)
+
+
+def test_handler_can_read_the_body_with_a_request_class(case, mode):
+    assert_protected(fastapi_sender(case, mode, reading_body, request_class=Generous), upload(b"1"), upload(b"2"))
 
 
 def test_form_within_the_limits_of_a_request_class_is_compared_by_its_parts(case, mode, framing):
@@ -72,27 +76,16 @@ def test_form_within_the_limits_of_a_request_class_is_compared_by_its_parts(case
     assert case.find("request")["body"] == multipart_digest([Part("a", [b"1"])] * 1001)
 
 
-def test_lower_limit_of_the_handler_applies_with_a_request_class(case, mode, framing):
-    send = fastapi_sender(case, mode, reading_form(max_fields=1), request_class=Generous)
-    plain = send(fields(1001), key=None, **framing)
-    assert plain.status == 400 and send(fields(1001), **framing) == plain
+def test_request_class_decompresses_the_form_once(case, mode, framing):
+    class Decompressing(Request):
+        async def _get_form(self, **limits):
+            if self._form is None:
+                self._body = gzip.decompress(await self.body())
+            return await super()._get_form(**limits)
 
-
-@pytest.mark.parametrize("count", [1, 1001])
-def test_request_class_that_keeps_its_form_parses_once(case, mode, count):
-    class Keeping(Generous):
-        async def form(self, **limits):
-            if "form" not in self.scope:
-                self.scope["form"] = await super().form(**limits)
-                parsed.append(self)
-            return self.scope["form"]
-
-    async def endpoint(request: Request):
-        return (await (await request.form())["file"].read()).decode()
-
-    parsed, body = [], multipart(*[(b'name="a"', b"1")] * count, (b'name="file"; filename="a"', b"scan"))
-    assert fastapi_sender(case, mode, endpoint, request_class=Keeping)(body).body == b'"scan"'
-    assert len(parsed) == 1
+    send = fastapi_sender(case, mode, reading_form(), request_class=Decompressing)
+    assert_protected(send, gzip.compress(upload(b"1")), gzip.compress(upload(b"2")), **framing)
+    assert case.find("request")["body"] == multipart_digest([Part("file", [b"1"], "a.txt")])
 
 
 def test_delimiter_may_span_two_chunks(case, mode, monkeypatch):

@@ -108,13 +108,19 @@ def test_compressed_form_above_the_parsers_memory_limit_reaches_the_view(case, m
     assert_protected(send, *bodies, **GZIP)
 
 
-def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode):
+@pytest.mark.parametrize("is_parsed_first", [False, True])
+def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode, is_parsed_first):
     """Deflate stores incompressible data unchanged, so the parser can find the last file."""
 
     def compressed(amount):
         return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
 
-    assert_protected(flask_sender(case, mode, decompress_body), compressed(b"1"), compressed(b"9"), **GZIP)
+    def read_body_and_form():
+        if is_parsed_first:
+            assert flask.request.get_data() and flask.request.files
+
+    send = flask_sender(case, mode, decompress_body, prepare=lambda app: app.before_request(read_body_and_form))
+    assert_protected(send, compressed(b"1"), compressed(b"9"), **GZIP)
 
 
 def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):

@@ -42,7 +42,7 @@ OPTIONAL = [
     "sqlalchemy.orm:SessionTransaction _connections _connection_for_bind",
     "sqlalchemy.pool:QueuePool _invalidate _max_overflow",
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
-    "starlette.requests:Request _form",
+    "starlette.requests:Request _form _get_form",
     "werkzeug.wrappers.request:Request _cached_data _get_stream_for_parsing _load_form_data",
 ]
 _LISTENERS = "sqlalchemy.event.attr._ListenerCollection"
@@ -202,11 +202,6 @@ def has_lost_body(request: object) -> bool:
     return getattr(request, "_read_started", False) and not (hasattr(request, "_body") or hasattr(request, "_files"))
 
 
-def has_parsed_form(request: object) -> bool:
-    """Whether a Django request already has its form."""
-    return hasattr(request, "_files")
-
-
 def is_ninja_operation(view: object) -> bool:
     return hasattr(view, "_ninja_operation")
 
@@ -216,10 +211,10 @@ def has_cached_data(request: object) -> bool:
     return hasattr(request, "_cached_data")
 
 
-def defines_form_parsing(class_or_request: object) -> bool:
-    """Whether the object itself has one of the attributes with which Werkzeug obtains a form."""
-    public = "form", "form_data_parser_class", "make_form_data_parser"
-    return any(name in class_or_request.__dict__ for name in (*public, "_load_form_data", "_get_stream_for_parsing"))
+def defines_form_parsing(request_class: type) -> bool:
+    """Whether the class itself has one of the attributes with which Werkzeug obtains a form."""
+    names = "form", "make_form_data_parser", "_load_form_data", "_get_stream_for_parsing"
+    return any(name in vars(request_class) for name in names)
 
 
 def has_cached_form(request: object) -> bool:
@@ -227,9 +222,10 @@ def has_cached_form(request: object) -> bool:
     return getattr(request, "_form", None) is not None
 
 
-def forget_form(request: Any) -> None:
-    """Makes Starlette's next form() parse the body again, with the limits of that call."""
-    request._form = None
+def has_own_form_method(request: Any) -> bool:
+    """Whether the application has replaced one of the methods with which Starlette obtains a form."""
+    methods = request.form, getattr(request, "_get_form", request.form)
+    return any(method.__module__ != "starlette.requests" for method in methods)
 
 
 def route_dependant(scope: Any) -> Any:

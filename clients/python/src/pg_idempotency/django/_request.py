@@ -24,7 +24,7 @@ from .._http.body import (
 from .._http.fingerprint import MULTIPART, bytes_digest, media_type
 from .._http.route import MAX_REQUEST_BYTES, check_request_size
 from .._support.log import warn_once
-from .._support.private_names import has_lost_body, has_parsed_form, wrapped_request
+from .._support.private_names import has_lost_body, wrapped_request
 from ..errors import InvalidArgumentError, RequestTooLargeError
 from ._input import check_whole
 
@@ -133,10 +133,10 @@ def _multipart_digest(request: Any, length: int) -> str:
 def _has_own_parser(request: Any) -> bool:
     """Whether the application takes part in parsing the form, and so may decompress it."""
     inner = django_request(request)
-    steps = [inner.parse_file_upload, *(handler.handle_raw_input for handler in inner.upload_handlers)]
+    steps = [type(inner), *(handler.handle_raw_input for handler in inner.upload_handlers)]
     if is_api_request(request):
         steps += [parser.parse for parser in request.parsers]
-    return has_parsed_form(inner) or not all(step.__module__.startswith(_FRAMEWORKS) for step in steps)
+    return not all(step.__module__.startswith(_FRAMEWORKS) for step in steps)
 
 
 def _multipart_form(request: Any) -> tuple[Any, Any]:

@@ -1,12 +1,14 @@
 """The digest of a multipart form in Starlette.
 
 A request caches its form with the limits of the first call of form(). So the adapter parses a private copy, and the
-handler's own call decides about the limits.
+handler's own call decides about the limits. If the application has its own form(), the adapter calls that instead,
+because it may decompress, check or count the upload, and must run only once.
 """
 
 import re
 import weakref
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from functools import partial
 from io import BytesIO
 from tempfile import SpooledTemporaryFile
@@ -15,13 +17,12 @@ from typing import IO, Any
 from anyio import to_thread
 from fastapi import Request
 from starlette.datastructures import FormData, UploadFile
-from starlette.exceptions import HTTPException
 from starlette.formparsers import MultiPartException, MultiPartParser
 
 from .._http.body import MAX_EMPTY_FORM_BYTES, is_empty_form
 from .._http.fingerprint import Part, bytes_digest, multipart_digest
 from .._http.route import MAX_REQUEST_BYTES
-from .._support.private_names import forget_form, has_cached_form
+from .._support.private_names import has_cached_form, has_own_form_method
 
 _CHUNK_BYTES = 65536
 _find_boundary = re.compile(r'boundary\s*=\s*"?([^";]+)', re.IGNORECASE).search
@@ -30,45 +31,31 @@ _find_boundary = re.compile(r'boundary\s*=\s*"?([^";]+)', re.IGNORECASE).search
 async def upload_digest(request: Request, length: int) -> str:
     """Raises `RuntimeError` if the application has consumed the stream without parsing it."""
     boundary = _find_boundary(request.headers["content-type"])
-    if has_cached_form(request) or not boundary:  # Without a boundary, Starlette raises its usual error.
+    # Without a boundary, Starlette raises its usual error.
+    if has_cached_form(request) or has_own_form_method(request) or not boundary:
+        if 0 < length <= MAX_REQUEST_BYTES:
+            with suppress(RuntimeError):  # Keeps the bytes for a handler that reads them, unless they are consumed.
+                await request.body()
         return await to_thread.run_sync(multipart_digest, _parts(await request.form()))
     body = await _keep_body(request, length)
-    delimiter = b"--" + boundary[1].encode("latin-1")
     try:
         form = await MultiPartParser(request.headers, request.stream()).parse()
     except (MultiPartException, ValueError):
-        return await to_thread.run_sync(_digest, await _form_above_defaults(request), body, delimiter)
+        # The handler may have higher limits than the defaults, but a key must not make us use that much memory.
+        form = FormData()
+    return await to_thread.run_sync(_digest_and_close, form, body, b"--" + boundary[1].encode("latin-1"))
+
+
+def _digest_and_close(form: FormData, body: IO[bytes], delimiter: bytes) -> str:
     try:
-        return await to_thread.run_sync(_digest, form, body, delimiter)
+        body.seek(0)
+        if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
+            return multipart_digest(_parts(form))
+        return bytes_digest(_without_boundary(body, delimiter))
     finally:
-        _close(form)
-
-
-async def _form_above_defaults(request: Request) -> FormData:
-    """Returns an empty form, unless the application's request class accepts more than Starlette's defaults.
-
-    The handler's own call may accept still more, but a key must not make the adapter use that much memory.
-    """
-    try:
-        form = await request.form()
-    except (HTTPException, MultiPartException, ValueError):
-        return FormData()
-    forget_form(request)
-    weakref.finalize(request, _close, form)  # Not earlier, because the class may also give this form to the handler.
-    return form
-
-
-def _digest(form: FormData, body: IO[bytes], delimiter: bytes) -> str:
-    body.seek(0)
-    if form or is_empty_form(body.read(MAX_EMPTY_FORM_BYTES + 1)):
-        return multipart_digest(_parts(form))
-    return bytes_digest(_without_boundary(body, delimiter))
-
-
-def _close(form: FormData) -> None:
-    for _, value in form.multi_items():
-        if not isinstance(value, str):
-            value.file.close()
+        for _, value in form.multi_items():
+            if not isinstance(value, str):
+                value.file.close()
 
 
 def _without_boundary(body: IO[bytes], delimiter: bytes) -> Iterator[bytes]:

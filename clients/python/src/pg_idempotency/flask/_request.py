@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Any
 
 from flask import Request, after_this_request, request
+from werkzeug.formparser import FormDataParser
 
 from .. import http
 from .._http.body import already_read_error, cut_error, is_compressed_form, is_empty_form
@@ -84,7 +85,7 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
 def _has_own_parser() -> bool:
     """Whether the application takes part in parsing the form, and so may decompress it."""
     subclasses = set(request.__class__.__mro__) - set(Request.__mro__)
-    return defines_form_parsing(request) or any(map(defines_form_parsing, subclasses))
+    return request.form_data_parser_class is not FormDataParser or any(map(defines_form_parsing, subclasses))
 
 
 def _warn_about_late_limits(applied: tuple[object, ...], response: Any) -> Any:
