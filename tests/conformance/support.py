@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from forked import Forked
 
-HERE = Path(__file__).parent
+HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[1] / "examples/http"
 # Each file apps/NAME_probe.* adds a framework. FRAMEWORKS="a b" selects some.
 PROBES = {path.name.rpartition("_")[0]: path for path in sorted(HERE.glob("apps/*_probe.*"))}
