@@ -48,18 +48,25 @@ SELECT call(format('SELECT state FROM run_once(''load'', ''test:v1'', %L, to_jso
     'k' || :n, 'k' || :n));
 SQL
 
+# Runs pgbench until it has made calls. On a busy machine, it can spend all of its time on connecting.
+make_calls() {
+    : >"$WORK/pgbench"
+    until grep 'transactions actually processed: [1-9]' "$WORK/pgbench"; do
+        "$CLIENT_BIN/pgbench" -n -c 4 -j 2 ${RECONNECT:+--connect} -T "$SECONDS_OF_LOAD" -f "$WORK/calls" \
+            >"$WORK/pgbench"
+    done
+}
 # test_under_load SCENARIO STATEMENT...: repeats the statements for as long as four clients make the calls above, and then
 # checks the records. With RECONNECT=1, each pgbench transaction has a new session.
 test_under_load() {
-    local scenario=$1 statement pgbench_pid
+    local scenario=$1 statement load_pid
     shift
-    "$CLIENT_BIN/pgbench" -n -c 4 -j 2 ${RECONNECT:+--connect} -T "$SECONDS_OF_LOAD" -f "$WORK/calls" >"$WORK/pgbench" &
-    pgbench_pid=$!
-    while kill -0 "$pgbench_pid" 2>/dev/null; do
+    make_calls &
+    load_pid=$!
+    while kill -0 "$load_pid" 2>/dev/null; do
         for statement in "$@"; do run -v VERBOSITY=terse -c "$statement" || true; done
     done >"$WORK/errors"
-    wait "$pgbench_pid"
-    grep 'transactions actually processed' "$WORK/pgbench"
+    wait "$load_pid"
 
     check "$scenario: the statements fail only in a deadlock" '' "$(matching -v 'deadlock detected' "$WORK/errors")"
     check "$scenario: no call has a non-retryable error" '' "$(run -c 'TABLE failed LIMIT 5')"

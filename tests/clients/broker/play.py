@@ -62,6 +62,8 @@ async def consume(url, state):
             sys.executable, EXAMPLE / "consumer.py", url, stdout=asyncio.subprocess.PIPE
         )
         state["running"].add(consumer)
+        if state["is_over"]:  # The run has ended while this consumer was being started.
+            consumer.kill()
         async for line in consumer.stdout:
             state["verdicts"].update(line.decode().split()[1:])
             if state["kills"] < KILLS and random.random() < 0.4:

@@ -79,9 +79,9 @@ def options():
 
 def crowded():
     """No server connection becomes free."""
-    configure("query_wait_timeout = 1")
     with pooled(dbname="one_connection") as holder, holder.transaction():
         value(holder, "SELECT 1")
+        configure("query_wait_timeout = 1")  # Only now, because the holder's backend may need longer to start.
         try:
             with pooled(dbname="one_connection") as late:
                 value(late, "SELECT 1")
