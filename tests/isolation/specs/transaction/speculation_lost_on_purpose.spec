@@ -48,6 +48,8 @@ step k_messages { REINDEX INDEX CONCURRENTLY processed_message_pkey; }
 step k_records { REINDEX INDEX CONCURRENTLY idempotency_record_pkey; }
 step k_accepted { REINDEX INDEX CONCURRENTLY accepted_message_pkey; }
 step k_cancel { SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'advisory'; }
+# A canceled session needs time to end its step. The marker on k_cancel makes this session's next step wait for that.
+step k_await { }
 
 session slow
 setup { SET app.gate = 'closed'; SET statement_timeout = '20s'; }
@@ -92,8 +94,8 @@ permutation s_ever k_results k_close s_debit f_begin f_debit k_open f_rollback t
 permutation s_ever k_records k_close s_request f_begin f_request k_open f_rollback total
 permutation s_long k_records k_close s_request f_begin f_request k_open f_commit total
 # The slow session is canceled at the gate. Its retry replays the fast session's result.
-permutation s_ever k_results k_close s_debit f_debit k_cancel k_open s_debit total
-permutation s_ever k_records k_close s_request k_cancel f_request k_open s_request total
+permutation s_ever k_results k_close s_debit f_debit k_cancel(s_debit) k_open s_debit total
+permutation s_ever k_records k_close s_request k_cancel(s_request) k_await f_request k_open s_request total
 
 # The slow session has inserted its primary key entry speculatively, so the fast session waits for it.
 permutation s_ever k_close s_debit f_debit k_open total
@@ -106,4 +108,4 @@ permutation s_long k_close s_request f_request k_open total
 permutation s_ever k_close s_debit f_other k_open total
 # If the slow session is then canceled, the fast one executes.
 permutation s_ever k_close s_debit f_debit(s_debit) k_cancel(f_debit) k_open total
-permutation s_ever k_close s_request f_request k_cancel k_open s_request total
+permutation s_ever k_close s_request f_request(s_request) k_cancel(f_request) k_open s_request total
