@@ -1,6 +1,7 @@
 """Serves one handler that reads its body, in each framework, and calls it as a server does."""
 
 import asyncio
+import gzip
 import io
 import json
 from typing import Any, NamedTuple
@@ -161,6 +162,11 @@ def fastapi_sender(case, mode, endpoint, *, prepare=lambda _: None, request_clas
         return Sent(sent[0]["status"], is_replay, b"".join(message.get("body", b"") for message in sent))
 
     return send
+
+
+def with_legible_part(amount):
+    """Deflate stores incompressible data unchanged, so a parser can find the last file."""
+    return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
 
 
 def assert_protected(send, body, other, *arguments, **options):

@@ -19,6 +19,7 @@ from body_support import (
     django_sender,
     multipart,
     upload,
+    with_legible_part,
     wsgi_sender,
 )
 from django.conf import settings
@@ -140,11 +141,6 @@ def test_upload_that_a_handler_decompresses_is_compared_as_a_form(case, mode, ha
     assert_protected(send, compress(upload(content)), compress(upload(content + b"2")), **GZIP)
     assert send(compress(upload(content, "c")), "multipart/form-data; boundary=c", **GZIP).replayed
     assert case.find("request")["body"] == multipart_digest([Part("file", [content], "a.txt")])
-
-
-def with_legible_part(amount):
-    """Deflate stores incompressible data unchanged, so a parser can find the last file."""
-    return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
 
 
 def test_compressed_form_that_middleware_has_parsed_is_compared_as_bytes(case, mode):

@@ -8,7 +8,18 @@ from importlib.metadata import version
 
 import flask
 import pytest
-from body_support import CUT, FORM, MULTIPART, Socket, assert_protected, both_modes, flask_sender, multipart, upload
+from body_support import (
+    CUT,
+    FORM,
+    MULTIPART,
+    Socket,
+    assert_protected,
+    both_modes,
+    flask_sender,
+    multipart,
+    upload,
+    with_legible_part,
+)
 from pg_idempotency.flask import _request
 from pg_idempotency.http import Part, multipart_digest
 from werkzeug.formparser import FormDataParser
@@ -110,17 +121,12 @@ def test_compressed_form_above_the_parsers_memory_limit_reaches_the_view(case, m
 
 @pytest.mark.parametrize("is_parsed_first", [False, True])
 def test_compressed_form_with_a_legible_part_is_compared_as_bytes(case, mode, is_parsed_first):
-    """Deflate stores incompressible data unchanged, so the parser can find the last file."""
-
-    def compressed(amount):
-        return gzip.compress(amount) + gzip.compress(b"\r\n" + upload(b"photo"), compresslevel=0)
-
     def read_body_and_form():
         if is_parsed_first:
             assert flask.request.get_data() and flask.request.files
 
     send = flask_sender(case, mode, decompress_body, prepare=lambda app: app.before_request(read_body_and_form))
-    assert_protected(send, compressed(b"1"), compressed(b"9"), **GZIP)
+    assert_protected(send, with_legible_part(b"1"), with_legible_part(b"9"), **GZIP)
 
 
 def test_invalid_form_that_is_too_large_to_keep_is_rejected(case, mode):
