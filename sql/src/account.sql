@@ -1,5 +1,4 @@
--- Accounts, and the functions that debit and credit them once per key. No function is STRICT, so that a NULL argument
--- raises an error instead of returning NULL.
+-- Accounts, and the functions that debit and credit them once per key.
 
 -- Both editions.
 CREATE TABLE @extschema@.account (
@@ -30,7 +29,6 @@ CREATE TABLE @extschema@.request_result (
         REFERENCES @extschema@.account (account_id)
 );
 SELECT pg_extension_config_dump('@extschema@.request_result', '');
--- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.request_result
     ALTER COLUMN request SET STATISTICS 0,
     ALTER COLUMN response SET STATISTICS 0;
@@ -62,7 +60,6 @@ CREATE TABLE @extschema@.processed_message (
         REFERENCES @extschema@.account (account_id)
 );
 SELECT pg_extension_config_dump('@extschema@.processed_message', '');
--- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.processed_message
     ALTER COLUMN message SET STATISTICS 0;
 

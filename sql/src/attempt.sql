@@ -1,5 +1,4 @@
--- Attempts, for effects outside the database. An attempt is committed before its effect runs, so that it survives a
--- crash of the client. No function is STRICT, so that a NULL argument raises an error instead of returning NULL.
+-- The type, the history table and the functions of attempts.
 
 -- Both editions.
 CREATE TYPE @extschema@.idempotency_attempt AS (
@@ -63,8 +62,6 @@ COMMENT ON COLUMN @extschema@.idempotency_attempt.provider_key IS
 COMMENT ON COLUMN @extschema@.idempotency_attempt.request IS
     'Request to perform: as passed by the caller, or as far as the contract stores it';
 
--- Audit trail of attempts. Rows are never updated, and are deleted with their record.
-
 -- Both editions.
 CREATE TABLE @extschema@.idempotency_attempt_history (
     scope text COLLATE "C" NOT NULL,
@@ -107,8 +104,8 @@ COMMENT ON CONSTRAINT idempotency_attempt_history_pkey ON @extschema@.idempotenc
 COMMENT ON INDEX @extschema@.idempotency_attempt_history_pkey IS
     'Used to read the history of a key, and to delete it with the record';
 
--- Rejects every UPDATE of the history, which is an audit trail. The wording "Reason: NAME." in DETAIL is frozen,
--- because released client packages parse it.
+-- Rejects every UPDATE of the history, which is an audit trail. Its rows are deleted with their record. The wording of
+-- DETAIL is frozen; see idempotency_raise().
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_refuse_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE

@@ -1,5 +1,4 @@
--- Messages, which a subscriber accepts once by their IDs or by their positions in a stream. No function is STRICT, so
--- that a NULL argument raises an error instead of returning NULL.
+-- Messages, which a subscriber accepts once by their IDs or by their positions in a stream.
 
 -- Both editions.
 CREATE TABLE @extschema@.accepted_message (
@@ -11,7 +10,6 @@ CREATE TABLE @extschema@.accepted_message (
     CONSTRAINT accepted_message_pkey PRIMARY KEY (subscriber, message_id)
 );
 SELECT pg_extension_config_dump('@extschema@.accepted_message', '');
--- Keep stored bodies out of the planner's statistics, where forget_request() could not erase them.
 ALTER TABLE @extschema@.accepted_message
     ALTER COLUMN message SET STATISTICS 0,
     ALTER COLUMN comparison SET STATISTICS 0;
@@ -54,8 +52,6 @@ COMMENT ON FUNCTION @extschema@.accept_message(text, text, jsonb, interval) IS
     'Returns true for the first delivery of a message to a subscriber, which the current transaction then applies, '
     'and false for a redelivery, which writes nothing. Errors: 22023 invalid argument, message id reused with a '
     'different message, abandoned or gone, 42501 scope not granted, 55P03 message held by another transaction';
-
--- Later versions add columns to these types at the end only.
 
 -- Both editions.
 CREATE TYPE @extschema@.idempotency_acceptance AS (
@@ -122,7 +118,7 @@ COMMENT ON FUNCTION @extschema@.consume_batch(text, text[], jsonb[], regprocedur
     'again; otherwise that of accept_messages(). Errors: those of accept_messages(), 42883 no such function, and '
     'failures of the server, its locks, limits and connections';
 
--- The last accepted position of each subscriber in each stream. "position" is a keyword and has to be quoted.
+-- The last accepted position of each subscriber in each stream.
 
 -- Both editions.
 CREATE TABLE @extschema@.accepted_position (

@@ -58,6 +58,3 @@ END
 $function$;
 SELECT @extschema@.idempotency_require_room();
 DROP FUNCTION @extschema@.idempotency_require_room();
-
--- Every public function that writes has COST 1000, in both editions. The planner evaluates a scan's conditions in order
--- of cost, and would otherwise record a key for a row that a more expensive condition then rejects.

@@ -1,8 +1,7 @@
 -- The secret from which provider keys are derived. create_provider_secret() or the first attempt inserts the row.
 --
--- A provider key is the idempotency key that an attempt sends to an external service, such as a payment provider. It is
--- computed from the secret and the request's scope, operation and key, so that a retry gets the same provider key even
--- if the attempt's record was lost in a restore.
+-- A provider key is computed from the secret and the request's scope, operation and key, so that a retry gets the same
+-- provider key even if the attempt's record was lost in a restore.
 
 -- Both editions.
 CREATE TABLE @extschema@.idempotency_provider_secret (
@@ -33,10 +32,7 @@ COMMENT ON TRIGGER idempotency_provider_secret_replicated ON @extschema@.idempot
     'Skips a replicated secret if this server has one';
 
 -- Creates the secret before the first attempt needs it, so that the next backup contains it. Returns false if there
--- already is one, including one that a concurrent transaction has just inserted. The column defaults generate the
--- secret.
---
--- The statements are dynamic because the extension's schema can be renamed, so the body must look up its name.
+-- already is one, including one that a concurrent transaction has just inserted.
 -- Both editions.
 CREATE FUNCTION @extschema@.create_provider_secret() RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000
@@ -101,10 +97,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_derive_provider_key(uuid, text[]) IS
 --
 -- 1. Do nothing for a secret that this statement has generated, which its made_at shows. A replicated secret has the
 --    publisher's time, which could fall within this statement too. So that test does not apply in a subscription
---    worker; pg_stat_get_subscription(NULL) lists those.
+--    worker.
 -- 2. Derive the keys again from the existing secret ($1), for the records created since it was ($2). The mere presence
---    of attempts would prove nothing, because restored or replicated attempts can arrive before their secret. The loop
---    runs at most once, as the table has at most one row.
+--    of attempts would prove nothing, because restored or replicated attempts can arrive before their secret.
 -- 3. Delete the existing secret if no key matches. On a Citus shard, whose name has a suffix, step 2 is skipped.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_replace_unused_secret() RETURNS trigger

@@ -1,5 +1,4 @@
--- Functions for requests of user-defined operations. No function is STRICT, so that a NULL argument raises an error
--- instead of returning NULL.
+-- Functions for requests of user-defined operations.
 
 CREATE FUNCTION @extschema@.run_once(
     scope text,

@@ -14,9 +14,6 @@
 --
 -- A function with @as_owner@ in its definition "runs as the owner". The generator makes it SECURITY DEFINER with a
 -- fixed search_path, and adds idempotency_check_caller() or idempotency_check_trigger() to its start.
---
--- An access control list with many roles is stored compressed, and aclexplode() decompresses it again for each entry.
--- NULLIF(acl[:], '{}') passes it a decompressed copy instead, or NULL for an empty slice, which it would reject.
 
 -- The marker functions, one for each access level. Only the privilege to execute them matters, and not their result.
 CREATE FUNCTION @extschema@.idempotency_access_use() RETURNS bool LANGUAGE sql RETURN true;
@@ -24,27 +21,21 @@ CREATE FUNCTION @extschema@.idempotency_access_read() RETURNS bool LANGUAGE sql 
 CREATE FUNCTION @extschema@.idempotency_access_support() RETURNS bool LANGUAGE sql RETURN true;
 CREATE FUNCTION @extschema@.idempotency_access_operate() RETURNS bool LANGUAGE sql RETURN true;
 
--- Returns the OID of the sentinel function, grant_idempotency(). No access level includes that function, so a role that
--- may execute it, other than the owner, got its privileges by other means, such as GRANT ON ALL FUNCTIONS.
+-- Returns the OID of the sentinel function.
 CREATE FUNCTION @extschema@.idempotency_sentinel() RETURNS oid
 LANGUAGE sql STABLE
 RETURN '@extschema@.grant_idempotency'::regproc::oid;
 
--- Whether a grantee got its privileges wholesale, as from GRANT ON ALL FUNCTIONS, so that they give no access. That is
--- true of PUBLIC (OID 0), and of a role other than the owner that was granted grant_idempotency(), the sentinel.
+-- Whether a grantee got its privileges wholesale. That is true of PUBLIC, and of a role other than the owner that was
+-- granted the sentinel.
 CREATE FUNCTION @extschema@.idempotency_is_wholesale(grantee oid) RETURNS bool
 LANGUAGE sql STABLE
 RETURN grantee = 0 OR EXISTS (
     SELECT FROM pg_proc AS p, aclexplode(p.proacl) AS a
      WHERE p.oid = @extschema@.idempotency_sentinel() AND a.grantee = $1 AND a.grantee <> p.proowner);
 
--- Whether a grantee's privilege on an object is stray: it may not come from grant_idempotency(), and so gives no
--- access. levels are the access levels that include the object. kind is 'f' for a routine and 'r' for a view.
---
--- The privilege is stray in two cases:
--- - The grantee got its privileges wholesale.
--- - ALTER DEFAULT PRIVILEGES names the grantee, and it holds none of the levels. To hold a level, it needs a privilege
---   on two functions: the marker idempotency_access_LEVEL(), and the witness idempotency_attempt_for_LEVEL().
+-- Whether a grantee's privilege on an object is stray: the grantee got it wholesale, or is named in default privileges
+-- and holds none of levels, the access levels that include the object. kind is 'f' for a routine and 'r' for a view.
 CREATE FUNCTION @extschema@.idempotency_is_stray(grantee oid, levels text[], kind "char") RETURNS bool
 LANGUAGE sql STABLE SET search_path FROM CURRENT
 RETURN @extschema@.idempotency_is_wholesale(grantee)
@@ -78,7 +69,7 @@ CREATE VIEW @extschema@.idempotency_grant AS
        AND has_function_privilege(a.grantee, m.marker, 'EXECUTE');
 
 -- Whether a role may call a routine that belongs to these access levels. It may if it is a member of the routine's
--- owner, or if it has or inherits a privilege on the routine that is not stray; see idempotency_is_stray().
+-- owner, or if it has or inherits a privilege on the routine that is not stray.
 CREATE FUNCTION @extschema@.idempotency_is_granted(role name, routine oid, levels text[]) RETURNS bool
 LANGUAGE sql STABLE
 RETURN EXISTS (
@@ -115,11 +106,10 @@ RETURN CASE current_setting('role') WHEN 'none' THEN session_user::text
             ELSE current_setting('session_authorization') END;
 
 -- A quick test of whether a role may owe its privilege on a routine to something other than grant_idempotency(). If the
--- result is false, idempotency_check_caller() skips its slow check. marker and witness are the two functions whose
--- privileges show that a role holds one of the routine's access levels.
+-- result is false, idempotency_check_caller() skips its slow check.
 --
--- A role is suspect if it may execute the sentinel, which no level includes, or if it may execute the routine without
--- holding that level. A member of the owner, who is the current user here, is never suspect. An unknown result counts
+-- A role is suspect if it may execute the sentinel, or if it may execute the routine without holding the level of
+-- marker and witness. A member of the owner, who is the current user here, is never suspect. An unknown result counts
 -- as suspect. The function is inlined, and reads only the catalog caches.
 CREATE FUNCTION @extschema@.idempotency_is_suspect(role name, routine oid, marker oid, witness oid) RETURNS boolean
 LANGUAGE sql STABLE
@@ -211,8 +201,8 @@ RETURN has_function_privilege(marker, 'EXECUTE')
 -- read. Used by the views and find_attempt(), which run as the caller. The scope is ignored, because every grant in
 -- this edition covers all scopes.
 --
--- A role that has no level, but may execute the sentinel, got its privileges wholesale, as from GRANT ON ALL FUNCTIONS.
--- It gets an error instead of false, with which the views would merely look empty.
+-- A role that has no level, but may execute the sentinel, got its privileges wholesale. It gets an error instead of
+-- false, with which the views would merely look empty.
 CREATE FUNCTION @extschema@.idempotency_has_access(access text, scope text DEFAULT NULL) RETURNS bool
 LANGUAGE plpgsql STABLE SET search_path FROM CURRENT AS $$
 BEGIN

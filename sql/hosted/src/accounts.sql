@@ -1,14 +1,9 @@
 -- Debits and credits of accounts.
 --
--- A call stores a record under its key, and then performs its effect, the UPDATE of the balance. "effects" lists the
--- keys whose effect is running in this transaction, and is '' outside any effect. A tombstone is what a purge leaves of
--- a record, so that its key cannot be used again. The errors balance_unchanged and record_missing mean that a trigger,
--- rule or row security policy has suppressed an UPDATE.
---
--- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
--- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
--- milliseconds, or NULL for none; its first argument is NULL if the call has no wait_timeout. "unused := f()" is a
--- faster "PERFORM f()"; see fast_paths.sql.
+-- A call stores a record under its key, and then performs its effect, the UPDATE of the balance. Meanwhile the key is
+-- listed as a running effect (see transaction.sql), so that a trigger on account cannot replay the unfinished call. The
+-- errors balance_unchanged and record_missing mean that a trigger, rule or row security policy has suppressed an
+-- UPDATE.
 
 -- Raises the foreign key violation that an insert into table_name would raise for a missing account.
 CREATE FUNCTION @extschema@.idempotency_no_account(table_name text, account_id int8) RETURNS void
@@ -21,15 +16,8 @@ BEGIN
         DETAIL = format('Key (account_id)=(%s) is not present in table "account".', account_id);
 END $$;
 
--- Implements debit_once() and debit_request(): debits an account once per key, or returns the stored response.
---
--- 1. Check the arguments.
--- 2. If the key has a record, return its response, or raise the error that explains why it cannot be replayed.
--- 3. Insert the record, with a response that is predicted from the current balance. If a concurrent call has inserted
---    the key first, return to step 2, which reads its record with a new snapshot.
--- 4. Subtract the amount. Meanwhile the key is listed as a running effect, so that a trigger on account cannot replay
---    the unfinished debit.
--- 5. If the new balance differs from the prediction, correct the stored response.
+-- Implements debit_once() and debit_request(): debits an account once per key, or returns the stored response. The
+-- record is inserted with a predicted response, which is corrected if the new balance differs.
 CREATE FUNCTION @extschema@.idempotency_debit(
     account_id int8, request_key text, amount int8, OUT response jsonb, OUT replayed bool, OUT created_at timestamptz
 )
@@ -114,7 +102,6 @@ BEGIN
     PERFORM idempotency_error('serialization');
 END $$;
 
--- Debits an account once per key, and returns only the response.
 CREATE FUNCTION @extschema@.debit_once(account_id int8, request_key text, amount int8) RETURNS jsonb
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 BEGIN
@@ -122,7 +109,7 @@ BEGIN
 END $$;
 
 -- Like debit_once(), but returns the whole outcome. A debit has the status 200, and is finished when its record is
--- created, so created_at is also its completion time. The retention in the operation's contract gives expires_at.
+-- created, so created_at is also its completion time.
 CREATE FUNCTION @extschema@.debit_request(account_id int8, request_key text, amount int8)
 RETURNS @extschema@.idempotency_outcome
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
@@ -136,13 +123,6 @@ BEGIN
 END $$;
 
 -- Credits an account once per subscriber and message ID. Returns the new balance, or NULL for a redelivery.
---
--- 1. Check the arguments.
--- 2. If the message has a record, compare its account, amount and message with the arguments, and return NULL.
--- 3. Insert the record. If a concurrent call has inserted it first, return to step 2, which reads that record with a
---    new snapshot.
--- 4. Add the amount. Meanwhile the message is listed as a running effect, so that a trigger on account cannot take the
---    unfinished credit for a finished one.
 CREATE FUNCTION @extschema@.consume_once(
     subscriber text, message_id uuid, account_id int8, amount int8, message jsonb DEFAULT NULL
 ) RETURNS int8

@@ -1,10 +1,5 @@
--- Argument checks. A PL/pgSQL call is expensive, so callers first test an idempotency_is_* condition, which the planner
--- inlines, and call the function that reports the error only if the condition fails.
---
--- A record is identified by its scope (such as a tenant), its operation and its key. An operation's contract is its row
--- of settings in operation_contract, in which NULL selects a default.
+-- Argument checks.
 
--- Whether a key, message ID or other name is neither NULL, empty nor too long.
 CREATE FUNCTION @extschema@.idempotency_is_name(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (name <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
@@ -14,8 +9,6 @@ CREATE FUNCTION @extschema@.idempotency_is_scope(name text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (ltrim(name, E' \t\n\f\r') <> '' AND octet_length(name) <= @max_name_bytes@) IS TRUE;
 
--- Whether an operation is that of debit_once(), consume_once() or accept_message(). These have dedicated tables, and
--- need no contract.
 CREATE FUNCTION @extschema@.idempotency_is_built_in(operation text) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN operation = ANY ('{debit:v1,consume:v1,accept:v1}');
@@ -34,13 +27,12 @@ RETURN @extschema@.idempotency_is_scope(scope) AND @extschema@.idempotency_is_na
    AND @extschema@.idempotency_is_operation(operation) AND NOT @extschema@.idempotency_is_built_in(operation);
 
 -- The scope of a debit is its account ID as text. Returns that ID, or NULL if the scope is not a bigint in canonical
--- form. The pattern admits up to 19 digits without leading zeros, and the range is that of bigint.
+-- form.
 CREATE FUNCTION @extschema@.idempotency_account_of(scope text) RETURNS int8
 LANGUAGE sql IMMUTABLE SET search_path FROM CURRENT
 RETURN CASE WHEN scope COLLATE "C" !~ '^(0|-?[1-9][0-9]{0,18})$' THEN NULL
             WHEN scope::numeric BETWEEN -9223372036854775808 AND 9223372036854775807 THEN scope::int8 END;
 
--- Raises an error that names the argument if its value is NULL.
 CREATE FUNCTION @extschema@.idempotency_require(argument text, value anyelement) RETURNS void
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN
@@ -49,7 +41,6 @@ BEGIN
     END IF;
 END $$;
 
--- Raises an error that names the argument if its value, name, is NULL, empty or longer than max_bytes.
 CREATE FUNCTION @extschema@.idempotency_check_name(argument text, name text, max_bytes int4 DEFAULT @max_name_bytes@)
 RETURNS void
 LANGUAGE plpgsql AS $$
@@ -63,7 +54,7 @@ BEGIN
     END IF;
 END $$;
 
--- Raises an error for an invalid scope or subscriber. One that passes idempotency_check_name() can only be blank.
+-- A scope or subscriber that is invalid but passes idempotency_check_name() can only be blank.
 CREATE FUNCTION @extschema@.idempotency_check_scope(argument text, name text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -73,7 +64,7 @@ BEGIN
     END IF;
 END $$;
 
--- Raises an error for an invalid operation. One that passes idempotency_check_name() can only have the wrong form.
+-- An operation that is invalid but passes idempotency_check_name() can only have the wrong form.
 CREATE FUNCTION @extschema@.idempotency_check_operation(operation text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -83,7 +74,6 @@ BEGIN
     END IF;
 END $$;
 
--- Checks a key against the length limit of its operation's contract, or against the default limit.
 CREATE FUNCTION @extschema@.idempotency_check_key(request_key text, contract @extschema@.operation_contract)
 RETURNS void
 LANGUAGE sql
@@ -120,7 +110,6 @@ BEGIN
     END IF;
 END $$;
 
--- Whether a value is an HTTP status. NULL is not.
 CREATE FUNCTION @extschema@.idempotency_is_status(http_status int4) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN (http_status BETWEEN 100 AND 599) IS TRUE;
@@ -134,7 +123,6 @@ BEGIN
     END IF;
 END $$;
 
--- Raises an error that names the argument if an array has more than one dimension. NULL is valid.
 CREATE FUNCTION @extschema@.idempotency_check_dimensions(argument text, elements anyarray) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -143,7 +131,6 @@ BEGIN
     END IF;
 END $$;
 
--- Raises an error if the array of a batch is NULL, has more than one dimension, or has too many elements.
 CREATE FUNCTION @extschema@.idempotency_check_batch(argument text, elements anyarray) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN

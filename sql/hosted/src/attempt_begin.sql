@@ -1,17 +1,4 @@
 -- Beginning and taking over attempts.
---
--- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
--- number, a token that identifies its worker, and a lease during which no other run may start. A released attempt has
--- no worker, and the lease -infinity. The history lists an attempt's events. The provider key is the idempotency key
--- that every run sends to the provider. In function and argument names, "owner" is the current worker.
---
--- The column comparison is set only if the extension stored the record with rules for comparing requests. This edition
--- cannot apply them, so it rejects such a record instead of replaying it.
---
--- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
--- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
--- milliseconds, or NULL for none; its first argument is NULL if the call has no wait_timeout. "unused := f()" is a
--- faster "PERFORM f()"; see fast_paths.sql.
 
 -- Decides whether a run of the released attempt r may have called the provider. If so, returns the time since which the
 -- outcome has been unknown, which is that of the latest history entry. Otherwise returns NULL.
@@ -37,9 +24,9 @@ BEGIN
                               count(*) FILTER (WHERE h.event IN ('begun', 'taken_over') AND h.attempt > h.reconciled)));
 END $$;
 
--- Whether another run may start for a pending attempt that was released (its lease is -infinity) or whose lease has
--- expired. It may if no earlier run can have called the provider. Otherwise the contract must declare the operation
--- repeatable, and its period repeatable_for, if any, must not have passed.
+-- Whether another run may start for a pending attempt that was released or whose lease has expired. It may if no
+-- earlier run can have called the provider. Otherwise the contract must declare the operation repeatable, and its
+-- period repeatable_for, if any, must not have passed.
 CREATE FUNCTION @extschema@.idempotency_may_repeat(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract
 ) RETURNS bool
@@ -63,8 +50,7 @@ BEGIN
          WHERE h.event = 'provider_key_replaced'));
 END $$;
 
--- Rejects a caller's token that this key has had before, because the worker that was replaced may still use it. The
--- result has no meaning, and only lets the caller use an assignment.
+-- Rejects a caller's token that this key has had before, because the worker that was replaced may still use it.
 CREATE FUNCTION @extschema@.idempotency_require_unused(scope text, operation text, request_key text, token uuid)
 RETURNS text
 LANGUAGE plpgsql AS $$
@@ -78,8 +64,7 @@ END $$;
 -- run may start, gives the attempt the next run's number, a token and a lease. Otherwise marks its outcome as unknown.
 -- Returns the changed record.
 --
--- token is the new worker's choice, or NULL for a random one. bound limits a wait for the provider secret, in
--- milliseconds.
+-- token is the new worker's choice, or NULL for a random one. bound limits a wait for the provider secret.
 CREATE FUNCTION @extschema@.idempotency_take_over(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, lease interval, token uuid, bound int4
 ) RETURNS @extschema@.idempotency_record
@@ -108,8 +93,7 @@ END $$;
 -- A worker calls this before it calls an external provider, and may proceed only if the result's state is acquired.
 -- After the arguments are checked, each round of the loop reads the key's record and handles one of these cases:
 --
--- 1. There is no record. Insert one with a token and a lease, and return acquired. If a concurrent call has inserted
---    the key first, start another round.
+-- 1. There is no record. Insert one with a token and a lease, and return acquired.
 -- 2. The attempt has finished, and the request is the same. Replay its result.
 -- 3. The attempt is unfinished, and this call will change it or another transaction may be changing it. Wait for the
 --    row lock, and start another round.

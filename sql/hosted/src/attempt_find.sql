@@ -1,12 +1,4 @@
 -- Finding and abandoning attempts.
---
--- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
--- token that identifies its worker, and a lease during which no other run may start. A worker can save its progress as
--- a checkpoint (recovery_point and recovery_data), and can release the attempt if it has done nothing.
---
--- The access levels use, read, support and operate are what grant_idempotency() gives a role. A function that
--- "runs as the owner" has the privileges of the tables' owner; see access.sql. The argument is_owner is unrelated: it
--- includes the columns that are meant for the current worker.
 
 -- Implements find_attempt() for one access level. Returns the key's attempt, or no row, with NULL in the columns that
 -- the level may not see:
@@ -58,7 +50,6 @@ BEGIN
     RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'use');
 END $$;
 
--- The wrapper through which find_attempt() reads the record as the owner, for a caller with access read.
 CREATE FUNCTION @extschema@.idempotency_attempt_for_read(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
@@ -66,7 +57,6 @@ BEGIN
     RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'read');
 END $$;
 
--- The wrapper through which find_attempt() reads the record as the owner, for a caller with access support.
 CREATE FUNCTION @extschema@.idempotency_attempt_for_support(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
@@ -74,7 +64,6 @@ BEGIN
     RETURN QUERY SELECT * FROM idempotency_find_attempt($1, $2, $3, 'support');
 END $$;
 
--- The wrapper through which find_attempt() reads the record as the owner, for a caller with access operate.
 CREATE FUNCTION @extschema@.idempotency_attempt_for_operate(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_attempt
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
@@ -109,8 +98,7 @@ BEGIN
     END IF;
 END $$;
 
--- Implements abandon_request() for a key whose record is unfinished. It locks the record, waiting for up to bound
--- milliseconds, and then acts on its state:
+-- Implements abandon_request() for a key whose record is unfinished. It locks the record, and then acts on its state:
 --
 -- - If the record no longer exists, returns NULL, and the caller looks again.
 -- - If it is no longer pending, returns its outcome.

@@ -1,16 +1,4 @@
 -- The functions for an attempt's worker, and reconcile_attempt() for an operator.
---
--- An attempt is a record that is committed before a worker calls an external provider. Each run has a token that
--- identifies its worker (the "owner" in names), and a lease during which no other run may start. An attempt is
--- unfinished while its state is pending or unknown. A released attempt is pending without a worker. recovery_point and
--- recovery_data are its checkpoint. A transient status is one that the operation's contract lists as not final.
---
--- A run that calls the provider must be committed first, or a crash could lose the record of that call.
--- idempotency_require_durable() checks that, and is needed only if this transaction has acquired some attempt. An
--- attempt is "unsettled" if a run may have called the provider and its outcome is unknown.
---
--- idempotency_bound() returns the timeout for lock waits in milliseconds, or NULL for none; its first argument is NULL
--- if the call has no wait_timeout. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Checks the arguments that all functions for an attempt's worker share, and returns the operation's contract.
 CREATE FUNCTION @extschema@.idempotency_owner_contract(
@@ -106,8 +94,7 @@ END $$;
 -- passes no note. reconcile_attempt() passes the operator's note, and its verdict as state.
 --
 -- If the attempt has already finished, the call is a retry: it changes nothing, and must have the same result.
--- Otherwise the function checks that an earlier transaction began the run, that the response can be stored, and that
--- the status is not transient. It then stores the result, and clears the lease and the recovery data.
+-- Otherwise an earlier transaction must have begun the run, and the status must not be transient.
 CREATE FUNCTION @extschema@.idempotency_end_attempt(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract, state text, response jsonb,
     http_status int4, note text DEFAULT NULL
@@ -175,8 +162,6 @@ BEGIN
                                     replayed => r.state = state, retention => contract.retention);
 END $$;
 
--- Finishes the attempt of the worker that holds token with a refusal: a final failure, such as a declined card, which
--- retries receive instead of starting another run.
 CREATE FUNCTION @extschema@.refuse_attempt(
     scope text, operation text, request_key text, token uuid, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_attempt
@@ -225,8 +210,8 @@ BEGIN
     RETURN idempotency_owner_result(r, 'unknown');
 END $$;
 
--- Ends a worker's run without an outcome, so that the next caller can take the attempt over. It clears the token, sets
--- the lease to -infinity, which marks an attempt as released, and records event in the history:
+-- Ends a worker's run without an outcome, so that the next caller can take the attempt over. It releases the attempt,
+-- and records event in the history:
 --
 -- - 'released', from release_attempt(), declares that the run did nothing.
 -- - 'retried', from retry_attempt() or fail_attempt(), means that the provider may have acted. The operation must
@@ -254,7 +239,6 @@ BEGIN
     RETURN idempotency_owner_result(r, 'released');
 END $$;
 
--- Ends a run that certainly did nothing, so that the next caller can take the attempt over. The token becomes invalid.
 CREATE FUNCTION @extschema@.release_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -263,8 +247,6 @@ BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'released', note);
 END $$;
 
--- Ends a run in which the provider may have acted, so that the next caller can send the request again with the same
--- provider key. The contract must declare the operation repeatable. The token becomes invalid.
 CREATE FUNCTION @extschema@.retry_attempt(
     scope text, operation text, request_key text, token uuid, note text DEFAULT NULL
 ) RETURNS @extschema@.idempotency_attempt
@@ -273,16 +255,10 @@ BEGIN
     RETURN idempotency_release_attempt(scope, operation, request_key, token, 'retried', note);
 END $$;
 
--- Applies an operator's verdict to an attempt that no worker is running, usually after the operator has asked the
--- provider what happened. The verdicts completed, refused and abandoned finish the attempt, and retry allows another
--- run.
---
--- 1. Check the arguments.
--- 2. Lock the attempt, and read its history.
--- 3. If expected_token is given, check that it names the latest run, so that a verdict on one run is not applied to a
---    later one.
--- 4. Reject a verdict that the attempt's state does not allow.
--- 5. Finish the attempt. For the verdict retry, release it instead, with a new provider key if that was requested.
+-- Applies an operator's verdict to an attempt that no worker is running. The verdicts completed, refused and abandoned
+-- finish the attempt, and retry releases it for another run. A verdict that the attempt's state does not allow is
+-- rejected. If expected_token is given, it must name the latest run, so that a verdict on one run is not applied to a
+-- later one.
 CREATE FUNCTION @extschema@.reconcile_attempt(
     scope text, operation text, request_key text, verdict text, note text, response jsonb DEFAULT NULL,
     http_status int4 DEFAULT NULL, expected_token uuid DEFAULT NULL, new_provider_key bool DEFAULT false

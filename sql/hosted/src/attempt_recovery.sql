@@ -1,9 +1,4 @@
 -- Runs that end without a response, and what later runs and recovery jobs need to know about them.
---
--- An attempt is a record that is committed before a worker calls an external provider. Each run of the attempt has a
--- token that identifies its worker (the "owner" in names). The operation's contract can declare it repeatable, which
--- means safe to run twice, and can list transient statuses, which are not final. An attempt is "unsettled" if a run may
--- have called the provider and its outcome is unknown. To reconcile it is to find out and record the outcome.
 
 -- A worker calls this when its run has failed and the provider may have acted, as after a timeout. If the operation is
 -- repeatable, a pending attempt is released for another run. Otherwise it is marked as unknown. Returns the new state.
@@ -58,8 +53,6 @@ BEGIN
     may_have_acted := r.token IS DISTINCT FROM token OR idempotency_unsettled_from(r) IS NOT NULL;
 END $$;
 
--- Whether an unfinished attempt of this operation is kept until it is reconciled, instead of being purged. That is so
--- unless the contract has "reconcile": false.
 CREATE FUNCTION @extschema@.needs_reconciliation(operation text) RETURNS bool
 LANGUAGE plpgsql @as_owner@ AS $$
 #variable_conflict use_variable

@@ -1,19 +1,8 @@
 -- Reading and changing the records of attempts. A record is changed only while its row is locked.
 --
--- An attempt is a record that is committed before a worker calls an external provider. Each run has a token that
--- identifies its worker, and a lease during which no other run may start. In the names of the attempt functions,
--- "owner" is the worker that holds the current token, not the role that owns the tables. An attempt is "unsettled" if a
--- run may have called the provider and its outcome is unknown. An operation's contract holds its settings.
---
--- The column attempt numbers the runs from 1, and is NULL for a reservation or an effect. If a record without a number
--- is changed as an attempt, as after a manual INSERT, it gets 0, which results report as NULL. A lease_until of
--- -infinity marks a released attempt, which has no worker.
---
--- "SET lock_timeout = 0" only makes the server restore that setting on return; idempotency_limit_wait() sets the real
--- timeout. "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents
--- an endless loop: after it, the call fails with 40001. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
+-- If a record without a run number is changed as an attempt, as after a manual INSERT, it gets the number 0, which
+-- results report as NULL.
 
--- Adds an event to the history of an attempt, with the session's roles and application name.
 CREATE FUNCTION @extschema@.idempotency_add_history(
     scope text, operation text, request_key text, attempt int4, event text, token uuid, note text DEFAULT NULL
 ) RETURNS void
@@ -39,15 +28,11 @@ CREATE FUNCTION @extschema@.idempotency_records_finish(reconcile bool, attempt i
 LANGUAGE sql IMMUTABLE
 RETURN (NOT reconcile AND attempt = 1 AND state = 'pending') IS NOT TRUE;
 
--- Writes r, a changed copy of a locked attempt, to its record, and records the change in the history.
+-- Writes r, a changed copy of a locked attempt, to its record, and adds event to the history unless it is NULL. If the
+-- change clears the token, the entry gets old_token.
 --
--- 1. If the first run omitted its history entry begun, and that entry is now needed, add it.
--- 2. Update the record.
--- 3. Add event to the history, unless it is NULL. If the change clears the token, the entry gets old_token.
--- 4. After an event, or for any state other than pending, make the transaction commit synchronously, because the caller
---    acts on the change outside the database.
---
--- The result has no meaning, and only lets the caller use an assignment.
+-- After an event, or for any state other than pending, the transaction commits synchronously, because the caller acts
+-- on the change outside the database.
 CREATE FUNCTION @extschema@.idempotency_store_attempt(
     r @extschema@.idempotency_record, event text DEFAULT NULL, note text DEFAULT NULL, old_token uuid DEFAULT NULL
 ) RETURNS text
@@ -86,8 +71,7 @@ END $$;
 -- Waits for any transaction that is changing the record r, by locking its row. A caller that will change the record
 -- passes keeps_lock. For any other caller the lock is released at once, so that it does not block the worker.
 --
--- Returns whether the row is now locked, or NULL after waiting for bound milliseconds. If the caller's lock_timeout,
--- passed as caller_timeout, is shorter and ends the wait, its error passes through.
+-- Returns whether the row is now locked, or NULL if the wait has reached bound.
 CREATE FUNCTION @extschema@.idempotency_lock_attempt(
     caller_timeout text, bound int4, r @extschema@.idempotency_record, keeps_lock bool
 ) RETURNS bool
@@ -116,11 +100,7 @@ END $$;
 
 -- Returns the current record of a key to a function that wants to change an attempt, or a row of NULLs if there is
 -- none. The record is locked if it is pending or unknown and has the given token; a NULL token matches any. The caller
--- must check the token and the state itself. A wait of more than bound milliseconds raises "in progress".
---
--- 1. Try to lock the row without waiting.
--- 2. Otherwise read the record, and return it if there is nothing to lock.
--- 3. Wait for the row lock, and return to step 2, because the record may have changed during the wait.
+-- must check the token and the state itself.
 --
 -- Above READ COMMITTED, the snapshot can show an outdated token, or miss the record. The function then briefly locks
 -- the row or inserts the key even for a caller that cannot change the record, so that an outdated snapshot raises
@@ -176,9 +156,6 @@ END $$;
 
 -- Called by the first attempt in a database. Creates the secret from which provider keys are derived, or returns the
 -- one that a concurrent call has created.
---
--- It waits for such a call for up to bound milliseconds, and then raises "in progress". If the caller's lock_timeout,
--- passed as caller_timeout, is shorter and ends the wait, its error passes through.
 CREATE FUNCTION @extschema@.idempotency_create_secret(caller_timeout text, bound int4) RETURNS uuid
 LANGUAGE plpgsql SET lock_timeout = 0 AS $$
 DECLARE
@@ -202,7 +179,7 @@ END $$;
 
 -- Derives the idempotency key that an attempt sends to its provider, from the attempt's identity and the database's
 -- secret. To get a different key, pass the previous one as replaced. If the secret does not exist yet, it is created,
--- and bound limits the wait for a concurrent creation, in milliseconds.
+-- and bound limits the wait for a concurrent creation.
 CREATE FUNCTION @extschema@.idempotency_provider_key(
     bound int4, scope text, operation text, request_key text, replaced text DEFAULT NULL
 ) RETURNS text
@@ -269,8 +246,8 @@ BEGIN
     RETURN idempotency_attempt_result(r, state, replayed, retention, is_owner => true);
 END $$;
 
--- Whether a lease argument is valid. NULL selects the default. The limits are in seconds, of which a day has 86400. The
--- lower one, half a microsecond, admits the shortest positive interval.
+-- Whether a lease argument is valid. NULL selects the default. The lower limit, half a microsecond, admits the shortest
+-- positive interval.
 CREATE FUNCTION @extschema@.idempotency_is_lease(lease interval) RETURNS bool
 LANGUAGE sql IMMUTABLE
 RETURN lease IS NULL OR date_part('epoch', lease) BETWEEN 0.0000005 AND @max_lease_days@ * 86400;
@@ -290,7 +267,6 @@ LANGUAGE sql
 RETURN clock_timestamp() + make_interval(secs => LEAST(
     date_part('epoch', COALESCE(argument, configured, '@default_lease_seconds@ seconds')), @max_lease_days@ * 86400));
 
--- Raises an error if the note for a history entry is blank or too long. NULL, for no note, is valid.
 CREATE FUNCTION @extschema@.idempotency_check_note(note text) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -355,11 +331,9 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- The deferred trigger that rejects the commit of a transactional test.
---
--- Test frameworks run SET CONSTRAINTS ALL IMMEDIATE before they roll back, which also fires the trigger and must not
--- fail. So the trigger notes the statement's time and queues itself again. It raises the error only when it fires a
--- second time in the same statement, as it does at commit.
+-- The deferred trigger that rejects the commit of a transactional test. Test frameworks run SET CONSTRAINTS ALL
+-- IMMEDIATE before they roll back, which also fires the trigger and must not fail. So it detects a commit in the same
+-- way as idempotency_require_finished().
 CREATE FUNCTION @extschema@.idempotency_require_rollback() RETURNS trigger
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN
@@ -371,7 +345,7 @@ BEGIN
     PERFORM idempotency_error('transactional_test');
 END $$;
 
--- idempotency_prevent_commit() queues this trigger. It fires under every session_replication_role.
+-- idempotency_prevent_commit() queues this trigger.
 CREATE CONSTRAINT TRIGGER idempotency_test_rolled_back
     AFTER UPDATE OF request_key ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (current_setting('idempotency_sql.test', true) <> '')

@@ -1,7 +1,5 @@
 -- Size and depth limits of requests, responses and messages, and the paths at which two of them differ. A "body" is any
 -- of these values. max_bytes is the size limit from the operation's contract, or NULL for the default.
---
--- "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- The uncompressed size of a value in bytes. Extracting the empty path decompresses a value that comes from a table.
 CREATE FUNCTION @extschema@.idempotency_size(body jsonb) RETURNS int4
@@ -50,7 +48,7 @@ BEGIN
 END $$;
 
 -- Returns NULL if a request, response or message can be stored. Otherwise returns the name of an error and its values,
--- separated by |, such as 'too_large|2000|1000'. A max_bytes of NULL means the default limit.
+-- separated by |, such as 'too_large|2000|1000'.
 --
 -- It checks the binary size, the depth, that all numbers are finite, and the size as text. A value that fails one of
 -- the last three would break pg_dump or the restore. Printing a value is expensive, so its text is measured only if the
@@ -91,7 +89,7 @@ END $$;
 
 -- Makes the following writes compress large values with lz4, if the server has it. The SET clause of the calling
 -- SECURITY DEFINER function restores the setting when that function returns. Unlike a column's compression method, this
--- leaves nothing in a dump that needs lz4. The result has no meaning.
+-- leaves nothing in a dump that needs lz4.
 CREATE FUNCTION @extschema@.idempotency_use_lz4() RETURNS text
 LANGUAGE plpgsql AS $$
 BEGIN

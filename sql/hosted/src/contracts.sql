@@ -1,5 +1,4 @@
--- Contracts in the SQL edition. A contract is the row of operation_contract that holds an operation's settings, such as
--- how long its records are kept (the retention). That table and the functions that write it are shared with the
+-- Contracts in the SQL edition. The table operation_contract and the functions that write it are shared with the
 -- extension.
 
 -- The default settings of a contract, which must match src/contract.rs.

@@ -1,10 +1,6 @@
 -- run_once() and run_sql_once(). Their effect is the caller's function or statement, which must run once per key. It
 -- runs with the caller's privileges and search_path, so the functions that enclose it have no SET clause and qualify
 -- every name.
---
--- The operation's contract holds its settings. With save_refusals, certain errors of the effect are stored as a
--- refusal, which retries receive. A status in transient_statuses is not final: the effect is rolled back, and the key
--- is free again.
 
 -- The first step of run_once() and run_sql_once(): acquires the key, or returns the stored outcome. It also returns the
 -- contract, which the caller may not read itself. Only this step and idempotency_end_effect() run as the owner, so that
@@ -58,12 +54,8 @@ END $$;
 
 -- The last step of run_once() and run_sql_once(): stores the result of the effect, and returns the outcome. The result
 -- is either a response, or a refusal with its SQLSTATE in code and its message, detail and hint in texts. contract is
--- the one under which the effect began. request_key is NULL for a call without a key, which has no record.
---
--- 1. Determine the HTTP status, which a refusal's SQLSTATE or a response's member $http_status can set.
--- 2. Check the status and the response.
--- 3. Store the result in the pending record. For a transient status, delete the record instead, which frees the key.
--- 4. Remove the key from the list of running effects.
+-- the one under which the effect began. request_key is NULL for a call without a key, which has no record. For a
+-- transient status, the record is deleted instead, which frees the key.
 CREATE FUNCTION @extschema@.idempotency_end_effect(
     scope text, operation text, request_key text, contract @extschema@.operation_contract, response jsonb,
     http_status int4, code text DEFAULT NULL, texts text[] DEFAULT NULL
@@ -209,10 +201,8 @@ END $$;
 -- Executes the statement of run_sql_once() with the request as $1. Returns the first column of its last row, or NULL if
 -- it has no row or that column is void.
 --
--- 1. Open the statement as a cursor. A statement without a result cannot be opened, and is executed directly.
--- 2. Fetch all rows, and keep the last.
--- 3. Extract that row's first column. Its name is unknown, so the row is printed as JSON, after checking that it can
---    be.
+-- A statement without a result cannot be opened as a cursor, and is executed directly. The first column's name is
+-- unknown, so the row is printed as JSON to extract it, after checking that it can be printed.
 CREATE FUNCTION @extschema@.idempotency_call_command(command text, request jsonb, OUT response jsonb)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -286,13 +276,9 @@ RETURN (contract).save_refusals IS TRUE AND code COLLATE "C" = ANY (COALESCE((co
 
 -- Implements run_once(), which passes effect, and run_sql_once(), which passes command. It runs as the caller.
 --
--- 1. Acquire the key, or return the stored outcome.
--- 2. Run the effect.
--- 3. Store its response.
---
--- If the contract stores refusals or has transient statuses, steps 2 and 3 run in a subtransaction. After a refusal or
--- a transient status, that subtransaction is rolled back to undo the effect's writes, and step 3 runs outside it to
--- store the refusal or free the key. Any other error passes through.
+-- If the contract stores refusals or has transient statuses, the effect and idempotency_end_effect() run in a
+-- subtransaction. After a refusal or a transient status, that subtransaction is rolled back to undo the effect's
+-- writes, and that function runs outside it to store the refusal or free the key. Any other error passes through.
 CREATE FUNCTION @extschema@.idempotency_run(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, command text, http_status int4,
     wait_timeout interval
@@ -341,8 +327,6 @@ BEGIN
     END;
 END $$;
 
--- Calls effect(request) once per key, in the caller's transaction, and stores its result as the response. A retry
--- returns the stored response without calling the function. The NULL is the command, which only run_sql_once() has.
 CREATE FUNCTION @extschema@.run_once(
     scope text, operation text, request_key text, request jsonb, effect regprocedure, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL
@@ -355,9 +339,6 @@ BEGIN
     RETURN @extschema@.idempotency_run(scope, operation, request_key, request, effect, NULL, http_status, wait_timeout);
 END $$;
 
--- Executes the SQL statement command once per key, in the caller's transaction, with the request as $1. The first
--- column of its last row is stored as the response, which a retry returns without executing the statement. The NULL is
--- the effect function, which only run_once() has.
 CREATE FUNCTION @extschema@.run_sql_once(
     scope text, operation text, request_key text, request jsonb, command text, http_status int4 DEFAULT 200,
     wait_timeout interval DEFAULT NULL

@@ -4,7 +4,7 @@
 -- in one WHEN branch for each error. An error with a reason reports it as the constraint name, and at the start of
 -- DETAIL.
 --
--- The wording "Reason: NAME." in DETAIL and the space after it are frozen, because released client packages parse them.
+-- Released client packages parse "Reason: NAME." in DETAIL and the space after it, so both are frozen.
 CREATE FUNCTION @extschema@.idempotency_error(name text, VARIADIC arguments text[]) RETURNS text
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE

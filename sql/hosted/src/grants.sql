@@ -1,9 +1,4 @@
--- Granting and revoking access levels; see access.sql.
---
--- An access level (use, read, support or operate) is a set of privileges on routines and views, which
--- grant_idempotency() gives a role. A privilege is "stray", and gives no access, if it may have another origin: default
--- privileges, or a "wholesale" grant to PUBLIC or on all functions of the schema. A wholesale grant is detected by the
--- privilege on the "sentinel", grant_idempotency() itself, which no level includes.
+-- Granting and revoking access levels. access.sql explains markers, witnesses, and stray and wholesale privileges.
 
 -- Lists what each access level may use, with one row for each level and object. object has the syntax of DROP, such as
 -- 'VIEW idempotency_keys', and privilege is the text for GRANT, such as 'SELECT ON idempotency_keys'.
@@ -52,7 +47,7 @@ LANGUAGE sql STABLE AS $$
         ON split_part(split_part(o, ' ', 2), '(', 1) = ANY (l.names)
 $$;
 
--- A grantee of an access control list as GRANT and REVOKE name it. The OID 0 stands for PUBLIC.
+-- A grantee of an access control list as GRANT and REVOKE name it.
 CREATE FUNCTION @extschema@.idempotency_grantee(role oid) RETURNS text
 LANGUAGE sql STABLE
 RETURN CASE role WHEN 0 THEN 'PUBLIC' ELSE role::regrole::text END;
@@ -71,11 +66,8 @@ LANGUAGE sql AS $$
      WHERE o ~ '^(FUNCTION|PROCEDURE|TABLE|VIEW) '
 $$;
 
--- A role that default privileges name holds an access level only if it may execute both the level's marker,
--- idempotency_access_LEVEL(), and its witness, idempotency_attempt_for_LEVEL(); see access.sql. When the installer
--- creates a witness, the level's roles must therefore get it, or they could lose their access.
---
--- objects lists what the installer has created. This function grants each witness among them to the marker's grantees.
+-- Grants each witness among objects, which the installer has created, to the grantees of its level's marker. Without
+-- the witness, a role that default privileges name would lose its access.
 CREATE FUNCTION @extschema@.idempotency_grant_witnesses(objects text[]) RETURNS void
 LANGUAGE sql AS $$
     SELECT idempotency_execute(array_agg(format('GRANT EXECUTE ON %s TO %s', o, idempotency_grantee(a.grantee))))
@@ -89,8 +81,7 @@ LANGUAGE sql AS $$
                           AND a.grantee NOT IN (SELECT h.grantee FROM aclexplode(s.acl) AS h))
 $$;
 
--- Lists the privileges on the edition's routines and views that give no access, because they may not come from
--- grant_idempotency(); see idempotency_is_stray(). target and privilege are in the syntax of REVOKE.
+-- Lists the stray privileges on the edition's routines and views. target and privilege are in the syntax of REVOKE.
 CREATE FUNCTION @extschema@.idempotency_stray_privileges(OUT grantee oid, OUT target text, OUT privilege text)
 RETURNS SETOF record
 LANGUAGE sql STABLE SET jit = off AS $$
@@ -118,9 +109,9 @@ LANGUAGE sql STABLE SET jit = off AS $$
     HAVING (SELECT idempotency_is_stray(h.grantee, h.levels, h.kind))
 $$;
 
--- Revokes the stray privileges (see access.sql) on the routines and views, and warns about the roles that have lost
--- them: once for wholesale privileges, and once for default privileges. Called by the installer, grant_idempotency()
--- and idempotency_sync_grants().
+-- Revokes the stray privileges on the routines and views, and warns about the roles that have lost them: once for
+-- wholesale privileges, and once for default privileges. Called by the installer, grant_idempotency() and
+-- idempotency_sync_grants().
 --
 -- Privileges on the tables remain, because backups and the application's use of account need them.
 CREATE FUNCTION @extschema@.idempotency_revoke_stray() RETURNS void
@@ -205,7 +196,7 @@ BEGIN
 END $$;
 
 -- Whether the schema contains only this edition's objects, in which case grant_idempotency() may grant USAGE on it.
--- Replaces the extension's function, which lists its members. Objects are compared by their catalog and OID.
+-- Replaces the extension's function, which lists its members.
 CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
 LANGUAGE sql STABLE SET search_path FROM CURRENT AS $$
     SELECT NOT EXISTS (

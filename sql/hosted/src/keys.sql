@@ -1,13 +1,5 @@
 -- Acquiring a key. The primary key arbitrates: only the call that inserts the record performs the effect. The insert
 -- waits for a transaction that holds the key, and lock_timeout limits that wait.
---
--- In the names of functions and arguments, "bound" is that timeout in milliseconds, or NULL for no timeout. A longer
--- wait for the key raises "in progress" (55P03). The argument caller_timeout is the caller's lock_timeout, which a
--- function's SET clause would otherwise hide.
---
--- Throughout this edition, "FOR round IN 1..100" repeats a call that has lost a race with another transaction, and the
--- call fails with 40001 after the last round. That is the extension's MAX_TRIES, in src/once/perform.rs. The private
--- SQLSTATE IDM01 is raised only to roll back the block that catches it.
 
 -- Converts the value of a timeout setting to milliseconds. A number without a unit is taken as milliseconds.
 CREATE FUNCTION @extschema@.idempotency_milliseconds(setting text) RETURNS float8
@@ -46,8 +38,8 @@ RETURN CASE WHEN date_part('epoch', argument) = 0 THEN 1
             THEN @extschema@.idempotency_parse_bound(COALESCE(argument, configured)) END;
 
 -- Limits the lock waits that follow to bound milliseconds, by setting lock_timeout, and returns true. If bound is NULL,
--- or the caller's lock_timeout (caller_timeout, where '0' means none) is at least as strict, it applies the caller's
--- value instead, and returns false. The result thus says whether a timeout is due to bound.
+-- or caller_timeout is at least as strict, it applies the caller's value instead, and returns false. The result thus
+-- says whether a timeout is due to bound.
 --
 -- The calling function must have a SET clause for lock_timeout, which restores the caller's value. set_config() never
 -- returns NULL, so each RETURN both sets the value and yields a constant, which saves a statement.
@@ -128,11 +120,9 @@ BEGIN
 END $$;
 
 -- Runs idempotency_insert() with a lock timeout of bound milliseconds. After a timeout, idempotency_next_bound() raises
--- "in progress" if the wait was for the key, and otherwise gives a longer timeout for another try. If the caller's
--- lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error passes through.
+-- "in progress" if the wait was for the key, and otherwise gives a longer timeout for another try.
 --
--- The SET clause restores the caller's lock_timeout on return. This is a separate function, so that a call without a
--- timeout needs neither that clause nor a subtransaction.
+-- This is a separate function, so that a call without a timeout needs neither a SET clause nor a subtransaction.
 CREATE FUNCTION @extschema@.idempotency_insert_within(
     caller_timeout text, bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb,
     account_id int8, amount int8, lease_until timestamptz, token uuid, provider_key text
@@ -165,8 +155,7 @@ END $$;
 -- Waits for up to bound milliseconds for a transaction that is inserting a key, by inserting the same key and rolling
 -- back. Above READ COMMITTED, raises 40001 if the key has a record that the snapshot cannot see.
 --
--- The private SQLSTATE IDM01 only serves to roll back the block. A foreign key violation is ignored, because the probe
--- for a credit names an account that need not exist.
+-- A foreign key violation is ignored, because the probe for a credit names an account that need not exist.
 CREATE FUNCTION @extschema@.idempotency_probe(
     bound int4, scope text, operation text, request_key text, account_id int8 DEFAULT NULL
 ) RETURNS void

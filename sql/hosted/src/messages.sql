@@ -1,12 +1,4 @@
--- Accepting messages by ID.
---
--- A subscriber, the name of a message handler, accepts each ID once. An ID is abandoned if abandon_request() canceled
--- it before it arrived. It is gone if a purge has left only a tombstone of its record. The contract of the operation
--- accept:v1 holds the settings for all subscribers.
---
--- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
--- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
--- milliseconds, or NULL for none. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
+-- Accepting messages by ID. The contract of the operation accept:v1 holds the settings for all subscribers.
 
 -- Classifies a message whose ID already has a record as duplicate, mismatch, abandoned or gone. stored and comparison
 -- are the record's columns message and comparison. The latter says what kind of record it is:
@@ -22,12 +14,8 @@ RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM messa
             WHEN comparison = '{"version": 1, "nothing": true}' THEN 'duplicate'
             ELSE @extschema@.idempotency_error('unsupported_record') END;
 
--- Returns true for the first delivery of a message, which the caller then applies, and false for a redelivery.
---
--- 1. Check the arguments.
--- 2. If the ID has a record, return false, or raise an error if the message differs or the ID is abandoned or gone.
--- 3. Check the message's size, insert the record, and return true. If a concurrent call has inserted the ID first,
---    return to step 2, which reads its record with a new snapshot.
+-- Returns true for the first delivery of a message, which the caller then applies, and false for a redelivery. Raises
+-- an error if the message differs from the stored one, or if its ID is abandoned or gone.
 CREATE FUNCTION @extschema@.accept_message(
     subscriber text, message_id text, message jsonb DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
@@ -89,10 +77,7 @@ BEGIN
     SELECT ARRAY(TABLE new) INTO inserted;
 END $$;
 
--- Runs idempotency_insert_messages() with a lock timeout of bound milliseconds. After a timeout,
--- idempotency_next_bound() raises "in progress" if the wait was for a message ID, and otherwise gives a longer timeout
--- for another try. If the caller's lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error
--- passes through. The SET clause restores that setting on return.
+-- Runs idempotency_insert_messages() with a lock timeout, in the same way as idempotency_insert_within().
 CREATE FUNCTION @extschema@.idempotency_insert_messages_within(
     caller_timeout text, bound int4, subscriber text, message_ids text[], messages jsonb[]
 ) RETURNS text[]

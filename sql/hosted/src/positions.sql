@@ -1,13 +1,9 @@
 -- Accepting messages by their position in a stream, such as an offset in a Kafka partition. Only the last accepted
--- position is stored for each subscriber and stream, and a message at or below it is a redelivery.
---
--- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
--- endless loop: after it, the call fails with 40001. idempotency_bound() returns the timeout for lock waits in
--- milliseconds, or NULL for none, from the call's wait_timeout and from that in the contract of accept:v1.
+-- position is stored for each subscriber and stream, and a message at or below it is a redelivery. The contract of
+-- accept:v1 supplies the default wait_timeout.
 
 -- Stores last as a stream's position, after the caller has accepted positions from first to last. Returns false and
--- changes nothing if the stored position is already at or above first, because a concurrent call has advanced it. The
--- wait for such a call is limited to bound milliseconds, unless that is NULL.
+-- changes nothing if the stored position is already at or above first, because a concurrent call has advanced it.
 CREATE FUNCTION @extschema@.idempotency_advance(bound int4, subscriber text, stream text, first int8, last int8)
 RETURNS bool
 LANGUAGE plpgsql AS $$
@@ -23,9 +19,7 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- Runs idempotency_advance() with a lock timeout of bound milliseconds, and reports a timeout as "in progress". If the
--- caller's lock_timeout, passed as caller_timeout, is shorter and ends the wait, its error passes through. The SET
--- clause restores that setting on return.
+-- Runs idempotency_advance() with a lock timeout of bound milliseconds, and reports a timeout as "in progress".
 CREATE FUNCTION @extschema@.idempotency_advance_within(
     caller_timeout text, bound int4, subscriber text, stream text, first int8, last int8
 ) RETURNS bool
@@ -54,7 +48,6 @@ BEGIN
     SELECT p.position INTO reached FROM accepted_position AS p WHERE p.subscriber = subscriber AND p.stream = stream;
 END $$;
 
--- Returns the last position that a subscriber has accepted in a stream, or NULL if it has accepted none.
 CREATE FUNCTION @extschema@.find_position(subscriber text, stream text) RETURNS int8
 LANGUAGE plpgsql @as_owner@ AS $$
 BEGIN

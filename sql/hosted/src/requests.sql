@@ -1,15 +1,4 @@
 -- Reserving, finishing, finding and abandoning requests. The most frequent calls are in fast_paths.sql.
---
--- A pending record is one of three things. A reservation, from reserve_request(), must be finished before its
--- transaction commits. So must the record of an effect, the code that run_once() or run_sql_once() is running. An
--- attempt is committed before a worker calls an external provider, and only it has a run number (the column attempt)
--- and a token. A replay returns the stored result of a finished record. The operation's contract holds its settings.
---
--- idempotency_record.comparison is set only if the extension stored the record with rules for comparing requests. This
--- edition cannot apply them, so it rejects a retry for such a record instead of replaying it.
---
--- "FOR round IN 1..100" restarts a call that has lost a race with another transaction. The limit only prevents an
--- endless loop: after it, the call fails with 40001. "unused := f()" is a faster "PERFORM f()"; see fast_paths.sql.
 
 -- Builds the result of a request function. code is the SQLSTATE of a refusal. The last column, expires_at, is computed
 -- from the retention, and only for a request that was completed or refused.
@@ -60,8 +49,7 @@ BEGIN
 END $$;
 
 -- Called when a request's key already has the record r. Raises an error if the key was abandoned or purged, or if the
--- retry's request differs from the stored one. A record with comparison options is rejected too, because only the
--- extension can apply them.
+-- retry's request differs from the stored one. It also rejects a record with comparison options.
 CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_record, request jsonb) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -76,14 +64,9 @@ BEGIN
 END $$;
 
 -- Acquires a key for reserve_request(), or for the effect of run_once() or run_sql_once() if is_effect is true. Returns
--- the state acquired, or the stored result if the request has already finished.
---
--- 1. Check the arguments.
--- 2. If the key has a record, replay it, or raise the error that explains why the key cannot be used. As an exception,
---    a transaction may reserve a key again that it has already reserved. An effect may not run under such a key.
--- 3. Insert a pending record. If a concurrent call has inserted the key first, return to step 2, which reads its record
---    with a new snapshot.
--- 4. Note the key in the transaction's state, as a running effect or an open reservation; see transaction.sql.
+-- the state acquired, or the stored result if the request has already finished. Any other record raises the error that
+-- explains why the key cannot be used. As an exception, a transaction may reserve a key again that it has already
+-- reserved, but may not run an effect under it.
 CREATE FUNCTION @extschema@.idempotency_reserve(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval,
     contract @extschema@.operation_contract, is_effect bool
@@ -157,12 +140,8 @@ BEGIN
 END $$;
 
 -- Implements refuse_request(), and complete_request() outside its fast path: stores the result of a key that this
--- transaction has reserved. state is completed or refused.
---
--- 1. Check the arguments, and reject a transient status, which the contract lists as not final.
--- 2. Check that this transaction has an open reservation for the key. If it has already stored the same result instead,
---    return that result again. Anything else is an error.
--- 3. Store the result, and count one open reservation fewer.
+-- transaction has reserved, with the state completed or refused. If the transaction has already stored the same result,
+-- it is returned again. A different result, a transient status, or a key without an open reservation is an error.
 CREATE FUNCTION @extschema@.idempotency_finish(
     scope text, operation text, request_key text, state text, response jsonb, http_status int4
 ) RETURNS @extschema@.idempotency_outcome
@@ -223,8 +202,6 @@ BEGIN
     RETURN idempotency_result(state, false, created_at, completed_at, contract.retention, response, http_status);
 END $$;
 
--- Finishes a request that this transaction has reserved with a refusal: a final failure, such as a sold-out item, which
--- retries receive instead of performing the request.
 CREATE FUNCTION @extschema@.refuse_request(
     scope text, operation text, request_key text, response jsonb, http_status int4 DEFAULT 422
 ) RETURNS @extschema@.idempotency_outcome
@@ -259,9 +236,9 @@ END $$;
 
 -- Returns the outcome of a key, or no row if it has no record. It takes no row lock and waits for no other call.
 --
--- The three built-in operations have dedicated tables without a state column. For those, the function fills r with the
--- state, the times and any response, as if the row came from idempotency_record. Their records are finished when they
--- are created, so one time serves as both created_at and completed_at.
+-- The tables of the built-in operations lack a state column. For those, the function fills r with the state, the times
+-- and any response, as if the row came from idempotency_record. Their records are finished when they are created, so
+-- one time serves as both created_at and completed_at.
 CREATE FUNCTION @extschema@.find_request(scope text, operation text, request_key text)
 RETURNS SETOF @extschema@.idempotency_outcome
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$

@@ -1,12 +1,7 @@
 -- Purging and erasure. The retention rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are
 -- shared with the extension. A purge round reads each table once in block order, and stores its position after every
 -- batch.
---
--- An operation's contract sets its retention, the time for which a finished record is kept. An expired record is
--- deleted, or becomes a tombstone (the state gone): the key without its request and response, which rejects a late
--- retry until the tombstone retention has passed too.
 
--- Raises an error that names the argument if the size of a purge's batch is NULL or less than 1.
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -16,9 +11,8 @@ BEGIN
     END IF;
 END $$;
 
--- Begins a purge round, which is one pass over all record tables, and returns its number. idempotency_purge_state has
--- one row of progress for each table, or for each partition of a partitioned one. This function removes the rows of
--- relations that are no longer among those, and adds the missing rows.
+-- Begins a round, and returns its number. It first makes idempotency_purge_state have one row of progress for each
+-- current table or partition.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -37,10 +31,8 @@ END $$;
 -- their number, the ctid of the last record if the limit was reached, and whether any contract gives the table a
 -- retention. Locked records and contracts are skipped.
 --
--- The tables have different columns, so the statement is built from the fragments in idempotency_record_tables(). It
--- reads the contracts, finds the records that are due, locks them, and deletes them or turns them into tombstones.
--- The next batch continues after stopped_at, so the records must be read in ctid order. The SET clauses and each
--- OFFSET 0 hold the planner to the intended plan.
+-- The statement is built from the fragments of idempotency_record_tables(). The next batch continues after stopped_at,
+-- so the records must be read in ctid order. The SET clauses and each OFFSET 0 hold the planner to the intended plan.
 CREATE FUNCTION @extschema@.idempotency_purge_range(
     relation regclass, first tid, until tid, max_rows int4, OUT purged int8, OUT stopped_at tid, OUT has_retention bool
 )
@@ -140,14 +132,8 @@ BEGIN
       USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
 END $function$;
 
--- Purges one batch of up to max_rows records from one table, for purge_idempotency() and purge_idempotency_batch(). A
--- round is one pass over all tables. Pass NULL as round to begin one, and then pass each next_round until that is NULL.
---
--- 1. Lock the row of progress of a table that the round has not finished. If there is none, the round has ended.
--- 2. If this is the table's first batch in the round, reset its progress.
--- 3. In idempotency_record, first purge the expired attempts that never finished.
--- 4. Purge the finished records in the next range of blocks.
--- 5. Store the position at which the next batch continues.
+-- Purges one batch of up to max_rows records from one table, for purge_idempotency() and purge_idempotency_batch().
+-- Pass NULL as round to begin a round, and then pass each next_round until that is NULL.
 CREATE FUNCTION @extschema@.idempotency_purge_step(max_rows int4, round int8, OUT purged int8, OUT next_round int8)
 LANGUAGE plpgsql @as_owner@ AS $$
 DECLARE
@@ -249,10 +235,8 @@ END $$;
 
 -- Checks the arguments of purge_idempotency(), and that the procedure was called where it can commit.
 --
--- PL/pgSQL cannot test the latter directly. So the procedure tries COMMIT inside an exception block, where it always
--- fails, and passes the message as commit_error. The message is either about that block, or says that the procedure
--- cannot commit at all. It may be translated, so this function, which can never commit, provokes the second message and
--- compares the two.
+-- PL/pgSQL cannot test the latter directly. So the procedure passes the message of a failed COMMIT as commit_error,
+-- which is compared as in the extension's idempotency_import_require_commit().
 CREATE FUNCTION @extschema@.idempotency_check_purge(
     batch_size int4, max_rows int8, time_limit interval, commit_error text
 ) RETURNS void
@@ -272,8 +256,8 @@ END $$;
 -- Purges expired records in batches, and commits after each batch. It stops after one round over all tables, or when it
 -- has reached max_rows or time_limit, and reports its progress every ten seconds.
 --
--- A procedure that commits can have neither SECURITY DEFINER nor a SET clause. It therefore qualifies every name and
--- operator, and leaves the work to idempotency_purge_step(), which runs as the owner.
+-- A procedure that commits cannot be SECURITY DEFINER, so it leaves the work to idempotency_purge_step(), which runs as
+-- the owner.
 CREATE PROCEDURE @extschema@.purge_idempotency(
     batch_size int4 DEFAULT 1000, max_rows int8 DEFAULT NULL, time_limit interval DEFAULT NULL
 )

@@ -1,9 +1,5 @@
 -- The state of the current transaction, and the guard that keeps an unfinished reservation from committing.
 --
--- A reservation is a pending record from reserve_request(), and is open until the transaction stores its result. An
--- effect is the work that run_once(), run_sql_once(), a debit or a credit performs under its key. An attempt is
--- committed while it is pending, and only it has a run number in the column attempt.
---
 -- The state is in transaction-local settings, which a rollback to a savepoint restores together with the rows:
 --
 --   idempotency_sql.effects        one entry for each running effect, the innermost last
@@ -72,9 +68,8 @@ BEGIN
                 THEN pg_xact_status((top + distance)::text::xid8) = 'in progress' ELSE false END;
 END $$;
 
--- Whether this transaction is running the effect of a key, or has reserved it. A reservation is a pending record that
--- this transaction wrote and that has no attempt number. The table is read only if the transaction has inserted a
--- pending record, which sets the count of reservations.
+-- Whether this transaction is running the effect of a key, or has reserved it. The table is read only if the
+-- transaction has inserted a pending record, which sets the count of reservations.
 CREATE FUNCTION @extschema@.idempotency_is_held(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
@@ -85,10 +80,7 @@ BEGIN
            AND i.state = 'pending' AND i.attempt IS NULL AND idempotency_is_own(i.xmin, i.created_at));
 END $$;
 
--- Returns the transaction's latest open reservation as [[scope, operation, key], start time], or NULL if it has none.
---
--- The setting idempotency_sql.reservation holds only one reservation. Any others are found in the table, where they are
--- marked by an infinite lease.
+-- Returns the transaction's latest open reservation as an entry (see idempotency_entry()), or NULL if it has none.
 CREATE FUNCTION @extschema@.idempotency_latest_reservation() RETURNS json
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -108,9 +100,6 @@ END $$;
 
 -- Returns the key that the transaction is working on, or no row. That is the innermost running effect or the latest
 -- open reservation, whichever began later. Without either, it is the attempt that the transaction acted on last.
---
--- An effect or reservation is a JSON array [[scope, operation, key], start time]. An attempt is [scope, operation, key,
--- number of the run].
 CREATE FUNCTION @extschema@.current_request() RETURNS TABLE (scope text, operation text, request_key text, attempt int4)
 LANGUAGE plpgsql ROWS 1 @as_owner@ AS $$
 DECLARE
@@ -126,7 +115,7 @@ BEGIN
 END $$;
 
 -- Raises synchronous_commit to on for this transaction, if it is weaker. Used for results on which the client acts
--- outside the database. The result has no meaning, and only lets the caller use an assignment.
+-- outside the database.
 CREATE FUNCTION @extschema@.idempotency_commit_synchronously() RETURNS text
 LANGUAGE sql
 RETURN CASE WHEN current_setting('synchronous_commit') = ANY ('{off,local,remote_write}')

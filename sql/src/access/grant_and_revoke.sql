@@ -1,16 +1,7 @@
 -- The functions by which the table owner grants and revokes access, and their helpers.
---
--- A grant gives a role an access level either for a list of scopes, such as tenants, or for the scope that the
--- configuration parameter scope_setting contains at the time of a call. idempotency_execute() runs an array of
--- commands.
---
--- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
--- The reason names the error for programs, and is NULL if it has no such name.
 
--- Returns whether USAGE on the schema would expose only the extension, for idempotency_grant_usage(). It searches for
--- an object in the schema that is neither a member of the extension (deptype e), nor a Citus shard of a member table.
--- The regular expression removes a shard's number, so account_102008 becomes account. The 0 in pg_identify_object()
--- asks for the whole object instead of a column.
+-- Returns whether USAGE on the schema would expose only the extension, for idempotency_grant_usage(). The Citus shards
+-- of the extension's tables count as part of it.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_has_dedicated_schema() RETURNS bool
 LANGUAGE sql STABLE PARALLEL UNSAFE
@@ -44,8 +35,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_has_dedicated_schema() IS
 -- - The current user may not grant USAGE.
 -- - The schema contains other objects. USAGE would expose them too, since PUBLIC may execute a function by default.
 --
--- The subquery returns no row if the role has USAGE. Its column advice is the warning's hint, with a placeholder for
--- the command, or NULL if the command can run. The table operation_contract only serves to find the schema.
+-- advice is the warning's hint, with a placeholder for the command, or NULL if the command can run.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_grant_usage(role regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -92,13 +82,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_store_grant(regrole, text, text[], text) IS
     'Internal: stores a grant on this server, or revokes it if scopes and scope_setting are both NULL';
 
--- The table owner calls this function to give a role access. It has three steps:
--- 1. Check that the caller is the owner.
--- 2. Validate the arguments. Each row of VALUES is one check: its order, the condition under which it fails, a message
---    and a hint. The first check that fails raises its error. The last check requires two or more identifiers joined by
---    dots, as in app.tenant_id, and rejects the extension's own parameters (~~* is ILIKE).
--- 3. Store the grant, and grant USAGE on the schema. On a Citus cluster, idempotency_propagate_grant() does both on
---    every node and returns true. Otherwise it returns false, and both are done here.
+-- The table owner calls this function to give a role access. The last check requires two or more identifiers joined by
+-- dots, as in app.tenant_id, and rejects the extension's own parameters (~~* is ILIKE).
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.grant_idempotency(
     role regrole,
@@ -153,10 +138,7 @@ COMMENT ON FUNCTION @extschema@.grant_idempotency(regrole, text, text[], text) I
     'parameter contains at the time of a call; replaces an earlier grant of the same access. Also grants USAGE on a '
     'dedicated schema. Errors: 22023 invalid argument, 42501 not the owner';
 
--- The table owner calls this function to revoke one access level from a role, or all levels if access is NULL. On a
--- Citus cluster, idempotency_propagate_grant() does so on every node and returns true. Otherwise
--- idempotency_store_grant() does it here. Both also serve for granting: NULL for their scopes and scope_setting makes
--- them revoke.
+-- The table owner calls this function to revoke one access level from a role, or all levels if access is NULL.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.revoke_idempotency(
     role regrole,

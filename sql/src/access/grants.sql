@@ -1,12 +1,8 @@
 -- Grants roles access to scopes. Grants are stored in a table, because a client can override a configuration parameter
 -- of a library that is not loaded yet.
 --
--- A grant gives a role an access level (use, read, support or operate) for some scopes, such as tenants. The library
--- checks the scope at each call. The role also needs SQL privileges on the level's functions and views, which the
--- functions here keep in line with the table. idempotency_execute() runs an array of commands.
---
--- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
--- The reason names the error for programs, and is NULL if it has no such name.
+-- The library checks the scope at each call. A role also needs SQL privileges on its access level's functions and
+-- views, which the functions here keep in line with the table.
 
 -- The SQL edition has its own version.
 CREATE TABLE @extschema@.idempotency_grant (
@@ -41,8 +37,7 @@ COMMENT ON CONSTRAINT idempotency_grant_scopes_check ON @extschema@.idempotency_
     'Exactly one of scopes and scope_setting is set';
 COMMENT ON INDEX @extschema@.idempotency_grant_pkey IS 'Used by grant_idempotency() and revoke_idempotency()';
 
--- Logical replication fires only row triggers, and only those that are enabled for replicas. TRUNCATE fires only
--- statement triggers, so both kinds are needed.
+-- Both triggers are needed, for the same reasons as on operation_contract.
 CREATE TRIGGER idempotency_grant_changed
     AFTER INSERT OR UPDATE OR DELETE ON @extschema@.idempotency_grant
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_invalidate_cache();
@@ -55,13 +50,10 @@ COMMENT ON TRIGGER idempotency_grant_changed ON @extschema@.idempotency_grant IS
     'Makes a changed grant take effect at the next call of every session';
 COMMENT ON TRIGGER idempotency_grant_truncated ON @extschema@.idempotency_grant IS 'The same after TRUNCATE';
 
--- Lists the objects on which roles get privileges: the extension's routines and views (relkind v). The members of an
--- extension are the objects that depend on it with deptype e.
+-- Lists the objects on which roles get privileges: the extension's routines and views.
 --   privilege  the middle of a GRANT or REVOKE command, such as "EXECUTE ON FUNCTION f(text)"
 --   is_called  false for a trigger function, which no role needs to call
 --   acl        the object's access control list, or NULL if that is empty or the default
---
--- Callers pass acl to aclexplode(), which rejects an empty array, hence the NULLIF. [:] is a slice of the whole array.
 CREATE FUNCTION @extschema@.idempotency_object(
     OUT name text,
     OUT privilege text,
@@ -144,11 +136,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_privilege() IS
     'Internal: privileges that come with each access, for grant_idempotency() and revoke_idempotency()';
 
 -- Makes a role's SQL privileges agree with its rows in idempotency_grant. A NULL role means every role in that table.
--- This runs as the table owner, after a grant has changed and in idempotency_sync_grants().
---
--- After taking its locks and deleting the grants of dropped roles, it compares the access levels that each role has
--- (grantee) with those that may use each function or view (object). If they overlap (&&), it grants the privilege, and
--- otherwise it revokes it.
+-- This runs as the table owner, after a grant has changed and in idempotency_sync_grants(). A role gets the privilege
+-- on an object if it has one of the object's access levels, and otherwise loses it.
 CREATE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -207,8 +196,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_sync_grants() IS
 -- 4. Give the table owner the privilege to use each function and view, with the grant option.
 -- 5. Grant the roles in idempotency_grant their privileges again, now in the name of that owner.
 --
--- This function affects only the local Citus node. If Citus propagated its grants, they would use the connections of
--- two roles and deadlock with each other.
+-- Like idempotency_sync_grants(), it affects only the local Citus node, because propagated grants would deadlock.
 CREATE FUNCTION @extschema@.idempotency_sync_owner() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp

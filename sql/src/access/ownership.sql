@@ -3,17 +3,9 @@
 -- owner of a function can replace it. The tables belong to the installing role, which may call the functions and grant
 -- them to others. If the tables belonged to the superuser, a trigger that the installing role creates would run as
 -- superuser.
---
--- idempotency_execute() runs an array of commands. idempotency_raise(SQLSTATE, message, hint, reason) raises an error,
--- or a warning for 01000, if its SELECT has a row. The reason names the error for programs, and is NULL if it has no
--- such name.
 
--- Lists the members of the extension (deptype e) that are routines, tables (relkind r, or p if partitioned) or views
--- (relkind v). kind and name can be used in a command, as in "ALTER EXTENSION ... ADD kind name". A routine without an
--- access control list gets the default for functions (f), which shows that PUBLIC may execute it.
---
--- Callers pass acl to aclexplode(), which rejects an empty array, hence the NULLIF. The slice [:] decompresses a long
--- list once, which aclexplode() would otherwise do for each entry.
+-- Lists the extension's routines, tables and views. kind and name are in the syntax of ALTER EXTENSION ADD. A routine
+-- without an access control list gets the default one, which shows that PUBLIC may execute it.
 CREATE FUNCTION @extschema@.idempotency_member(OUT kind text, OUT name text, OUT owner oid, OUT acl aclitem[])
 RETURNS SETOF record
 LANGUAGE sql STABLE PARALLEL SAFE
@@ -55,9 +47,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_member() IS
 --    records its current privileges as the initial ones.
 -- 6. Grant new_owner USAGE on the schema, and restore the privileges of the roles in idempotency_grant.
 --
--- In an access control list, grantee 0 is PUBLIC. GRANT and REVOKE call a view a TABLE, hence the calls of replace().
--- The SET clause for Citus keeps the commands on this node, which is a separate installation until the tables are
--- distributed.
+-- GRANT and REVOKE call a view a TABLE, hence the calls of replace(). The SET clause for Citus keeps the commands on
+-- this node, which is a separate installation until the tables are distributed.
 CREATE FUNCTION @extschema@.idempotency_set_owner(new_owner regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE COST 1000
 SET search_path = pg_catalog, pg_temp
@@ -159,7 +150,7 @@ SELECT @extschema@.idempotency_execute(array_agg(format('ALTER TABLE %s OWNER TO
  WHERE e.extname = 'idempotency';
 
 -- ALTER DEFAULT PRIVILEGES may have given other roles privileges on the new routines, tables and views. The second
--- statement revokes them from every role but the object's owner. Grantee 0 is PUBLIC.
+-- statement revokes them from every role but the object's owner.
 SELECT @extschema@.idempotency_execute(array_agg(DISTINCT format('REVOKE ALL ON %s FROM %s CASCADE', o.name,
            CASE WHEN a.grantee = 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END)))
   FROM pg_extension AS e

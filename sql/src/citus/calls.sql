@@ -1,6 +1,4 @@
 -- Supports calls on a Citus cluster, and finds the prepared transactions that they leave behind.
---
--- Citus can delegate a call, which means that it runs the whole function on the node that stores the key.
 
 -- When Citus delegates a debit or credit to a worker, the worker does not have the caller's idempotency.wait_timeout.
 -- So the library wraps the call's argument amount in this function, which sets the timeout for the worker's transaction

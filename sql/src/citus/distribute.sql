@@ -1,16 +1,9 @@
--- Sets up a Citus cluster. The routines are in PL/pgSQL, so that this file installs without Citus.
---
--- Citus splits a distributed table into shards by its distribution column, and stores matching shards of colocated
--- tables on the same node. Every node has a copy of a reference table. To delegate a call is to run the whole function
--- on the node that stores its key. In pg_depend, deptype e marks the members of an extension.
---
--- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
--- The reason names the error for programs, and is NULL if it has no such name.
+-- Sets up a Citus cluster.
 
 -- Lists how distribute_idempotency() distributes each table of the extension. Each row of the list below has:
 --
 -- - the table's name;
--- - its distribution column, or NULL for a reference table, of which every node has a copy;
+-- - its distribution column, or NULL for a reference table;
 -- - the table with which it is colocated, which is returned earlier, to be distributed first. NULL is returned as
 --   Citus's keyword none;
 -- - the names of the functions whose calls Citus can delegate to its shards. All their overloads are returned.
@@ -56,7 +49,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_citus_tables() IS
     'become reference tables';
 
 -- Runs a query of one value on every node, and returns one row for each, with that value as text. If any node fails, it
--- raises that node's error, because the set-up would be incomplete. The coordinator is the node in group 0.
+-- raises that node's error, because the set-up would be incomplete.
 CREATE FUNCTION @extschema@.idempotency_query_nodes(query text) RETURNS TABLE (node text, is_worker bool, result text)
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 10
 SET search_path = pg_catalog, pg_temp
@@ -104,8 +97,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_row_digests(regclass, int4) IS
 -- Until a table is distributed, each worker has a separate local table, and distribution keeps only the coordinator's
 -- rows. So distribute_idempotency() first asks each worker for the digests of its rows in those tables, and fails if
 -- any row would be lost. A future reference table may have rows on a worker if the coordinator has the same rows. Any
--- other table must be empty there, so one digest is enough to reject it. The second argument of
--- idempotency_row_digests() is that limit, or NULL for all rows.
+-- other table must be empty there, so one digest is enough to reject it.
 CREATE FUNCTION @extschema@.idempotency_check_worker_rows() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -136,15 +128,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_worker_rows() IS
     'Internal: raises an error if distributing the tables would discard rows that a Citus worker stores locally';
 
 -- distribute_idempotency() runs this function on every node, before it distributes the tables. owner is the role that
--- owns the tables on the coordinator. The function collects these commands, and runs them in order on this node only,
--- which is why DDL propagation is off:
+-- owns the tables on the coordinator. The commands run in order and on this node only, which is why DDL propagation is
+-- off.
 --
--- 1. Give the tables to that role.
--- 2. Let it execute the trigger functions.
--- 3. Drop the foreign key that Citus cannot enforce.
--- 4. Attach idempotency_plan_call() to the functions that Citus can delegate, so that this planner support function can
---    prevent the delegation of a call that depends on its transaction or session.
--- 5. Give the owner its privileges, and redefine the views for Citus.
+-- The functions that Citus can delegate get the planner support function idempotency_plan_call(), which prevents the
+-- delegation of a call that depends on its transaction or session.
 CREATE FUNCTION @extschema@.idempotency_prepare_node(owner regrole) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -246,14 +234,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_distribute_tables(regnamespace, bool
 
 -- The workers can lack grants that were made before the tables were distributed, or have others. So at its end,
 -- distribute_idempotency() calls this function on the coordinator. It sends two kinds of change to all nodes, through
--- idempotency_grant_change and in one transaction:
+-- idempotency_grant_change, whose lock keeps other grants and revocations out until the commit:
 --
 -- 1. A revocation of all access, for each role that has a grant on any node. Its access is NULL, so it is sorted first.
 -- 2. Each of the coordinator's grants.
---
--- The variable grants is the FROM clause that adds role names to a node's grants. $1 is the query by which each node
--- lists those names. A trigger on idempotency_grant_change applies each inserted row on every node, and the lock on
--- that table keeps other grants and revocations out until the commit.
 CREATE FUNCTION @extschema@.idempotency_copy_grants(schema regnamespace) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -290,10 +274,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_copy_grants(regnamespace) IS
 -- 3. Distribute the tables and functions.
 -- 4. As the table owner, copy the coordinator's grants to the workers, and create the provider secret. READ COMMITTED
 --    lets the copy see the grants that commit while it waits for its lock.
---
--- In Citus's catalogs, group 0 is the coordinator. A procedure with a SET clause cannot commit, so each transaction
--- sets the search path. The procedure first reads the extension's schema and the tables' owner from idempotency_grant,
--- and builds each call of the extension's own functions with that schema.
 CREATE PROCEDURE @extschema@.distribute_idempotency(delegate_calls bool DEFAULT true)
 LANGUAGE plpgsql
 AS $procedure$

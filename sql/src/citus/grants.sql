@@ -1,7 +1,4 @@
 -- Applies grants to all nodes of a Citus cluster.
---
--- A grant gives a role an access level, either for a list of scopes or for the scope in the configuration parameter
--- scope_setting. A reference table is a table of which Citus keeps a copy on every node.
 
 -- The table of grants cannot be a reference table, because a role has a different OID on each node. Commands that are
 -- sent with run_command_on_all_nodes() would survive a rollback. So changes go through this reference table, whose
@@ -25,8 +22,8 @@ COMMENT ON INDEX @extschema@.idempotency_grant_change_pkey IS 'Replica identity'
 
 -- Runs on every node for each row that is inserted into idempotency_grant_change. It looks the role up by name, and
 -- stores the grant or revocation on this node. A grant, which has scopes or a scope setting, also needs USAGE on the
--- schema. DDL propagation is off, because each node runs its own GRANT and REVOKE commands. Returning NULL discards the
--- row, so the table stays empty.
+-- schema. DDL propagation is off, because each node runs its own GRANT and REVOKE commands. The row is discarded, so
+-- the table stays empty.
 CREATE FUNCTION @extschema@.idempotency_apply_grant_change() RETURNS trigger
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -51,8 +48,7 @@ ALTER TABLE @extschema@.idempotency_grant_change ENABLE ALWAYS TRIGGER idempoten
 COMMENT ON TRIGGER idempotency_grant_change_received ON @extschema@.idempotency_grant_change IS
     'Applies the change to this node';
 
--- Returns whether Citus manages a table, which includes reference tables. Citus lists those in pg_dist_partition. That
--- catalog does not exist without Citus, so the function tests for it before it runs the query.
+-- Returns whether Citus manages a table, which includes reference tables. pg_dist_partition exists only with Citus.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_is_distributed(relation regclass) RETURNS bool
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE

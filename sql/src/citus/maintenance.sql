@@ -1,17 +1,8 @@
--- Purging and measuring tables that Citus has distributed. The statements are built at run time, so that this file
--- installs without Citus. Times reach the workers as text, so DateStyle is set. The purge keeps the session's time zone
--- for users' triggers; the library switches to UTC if the workers could not read that zone's offset.
---
--- A record is due once its operation's retention has passed. Its fate is what a purge then does with it: deleted; gone,
--- which leaves a tombstone with only the key; or NULL, nothing. A round is one pass of the purge over the tables.
---
--- A late transaction is one that was prepared, or that committed more than a second after it wrote a record.
--- idempotency_late_transaction lists them, so that the retention of their records counts from the commit instead of the
--- stored time. A row's period is from started_at to seen_at, its commit. A prepared transaction has no seen_at until a
--- purge finds it committed. Each round merges old rows, to keep that table small.
+-- Purging and measuring tables that Citus has distributed. The purge keeps the session's time zone for users' triggers;
+-- the library switches to UTC if the workers could not read that zone's offset.
 
 -- Returns a table's size without and with its indexes and TOAST data. Citus sums the shards of a table that it has
--- distributed. For any other table, and without Citus, FOUND stays false, and the server's own functions measure it.
+-- distributed. The server's own functions measure any other table.
 CREATE FUNCTION @extschema@.idempotency_table_sizes(records regclass, OUT heap_bytes int8, OUT total_bytes int8)
 RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
@@ -31,8 +22,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_table_sizes(regclass) IS
     'Internal: size of a table or of all its shards, without and with indexes and TOAST';
 
 -- Returns the total size of a table that is not distributed, but of which each node has its own, such as
--- idempotency_late_transaction. The result is only for an estimate, so a node that fails is left out. Without Citus,
--- pg_dist_node does not exist, and this server is the only node.
+-- idempotency_late_transaction. The result is only for an estimate, so a node that fails is left out.
 CREATE FUNCTION @extschema@.idempotency_size_on_all_nodes(local_table regclass) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -50,8 +40,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_size_on_all_nodes(regclass) IS
 
 -- Runs a query that returns one number on each shard of a table. query is a format string, which gets the name of the
 -- shard or table. For a distributed table, the loop returns one number per copy of a shard, and raises 58000
--- (system_error) if a shard cannot be read. For any other table, and without Citus, FOUND stays false, and the query
--- runs once on the table itself.
+-- (system_error) if a shard cannot be read. For any other table, the query runs once on the table itself.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_query_shards(records regclass, query text) RETURNS SETOF int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE ROWS 32
@@ -83,8 +72,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_query_shards(regclass, text) IS
     'Internal: runs a query that returns one number on each shard of a table, or on the table if it has no shards; '
     'the query is a format string for the name';
 
--- A record's retention counts from when it became visible. That is later than its stored time if its transaction
--- committed late, which idempotency_late_transaction then records. This function returns the latest of:
+-- Returns when a record became visible, from which its retention counts. That is the latest of:
 --
 -- - the stored time;
 -- - the time at which a matching late transaction became visible, which is infinity for a prepared transaction that no
@@ -146,9 +134,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_visible_since(xid) IS
 -- - fate: the result of idempotency_fate() for that time;
 -- - stored_fate: the same for the record's stored time. It is cheaper, and immutable.
 --
--- The SET clauses print the constants in a form that every node can read. In the format of retained_from, %1 is the
--- time column, %2 the time before which records have expired, %3 the state, and %4 the schema. A tombstone already
--- stores the time from which its retention counts, so it needs no look-up.
+-- A tombstone already stores the time from which its retention counts, so it needs no look-up.
 CREATE FUNCTION @extschema@.idempotency_shard_expressions(records regclass, operations text[]) RETURNS TABLE (
     built_in text,
     time_column text,
@@ -207,8 +193,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_shard_expressions(regclass, text[]) 
     'Internal: SQL expressions that apply the current retentions to a record r; stored_fate ignores late commits';
 
 -- The purge calls this function before a round's first batch in a distributed table. A batch reads the same block
--- numbers of all shards, so the round has as many blocks as the largest shard. The function returns that number. %L
--- stands for the name of each shard.
+-- numbers of all shards, so the round has as many blocks as the largest shard. The function returns that number.
 CREATE FUNCTION @extschema@.idempotency_begin_shard_round(records regclass) RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -229,11 +214,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin_shard_round(regclass) IS
 -- 1. Lock the contracts that have a retention, and get the expressions for their operations (the variable sql).
 -- 2. List the due records, grouped by shard: their ctids (items), and their values of the distribution column (keys),
 --    by which Citus routes the following statements to that shard.
--- 3. Lock those that are still due and that nobody else has locked. Sort them by their fate: deleted, or gone, which
---    leaves a tombstone.
+-- 3. Lock those that are still due and that nobody else has locked. Sort them by their fate.
 -- 4. In idempotency_record, delete the records that ended with the verdict abandoned and would leave a permanent
---    tombstone, because their operation has no tombstone retention. Only a verdict adds a note to the event abandoned.
---    Then delete the history of all locked records.
+--    tombstone; see idempotency_fate(). Then delete the history of all locked records.
 -- 5. Delete the records whose fate is deleted.
 -- 6. Turn the others into tombstones, and store in each the time from which its retention has counted.
 --
@@ -241,9 +224,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_begin_shard_round(regclass) IS
 -- listed again, so this batch lists that many more. It returns the number for the next batch, or NULL if the blocks are
 -- finished. purged is NULL if no operation in this table has a retention.
 --
--- sql.fate considers late transactions, and sql.stored_fate only the stored time. target is an incomplete condition: it
--- selects the shard and ends with sql.stored_fate, so each statement appends a test such as = 'deleted'. The numbered
--- placeholders are:
+-- target is an incomplete condition: it selects the shard and ends with sql.stored_fate, so each statement appends a
+-- test such as = 'deleted'. The numbered placeholders are:
 --
 --   step 2  1 table, 2 distribution column, 3 and 4 blocks, 5 fate, 6 limit
 --   step 3  1 table, 2 distribution column, 3 its values, 4 ctids, 5 fate, 6 start of the retention, 7 limit

@@ -1,14 +1,11 @@
 -- Builds the queries from which the monitoring views get their rows on Citus. Each function serves one source of
--- idempotency_distributed_queries(), and only returns text, so that this file installs without Citus.
+-- idempotency_distributed_queries().
 --
 -- The arguments may_read, may_support and may_operate are SQL conditions. Each is true for a row k if the user has that
 -- access level for k.scope.
 --
 -- Three of the queries repeat a view of monitoring/views.sql, so change both. The regression test distributed_views
 -- compares their rows.
---
--- The tables of records are idempotency_record and one table for each built-in operation: debits, credits and accepted
--- messages. idempotency_record_tables() lists them, with that operation as built_in, or NULL for idempotency_record.
 
 -- Returns the query for the operations' settings. Contracts belong to no scope, so it needs no filter.
 CREATE FUNCTION @extschema@.idempotency_contracts_query(schema regnamespace) RETURNS text
@@ -148,30 +145,17 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_keys_queries(regnamespace, text, text, text, bool) IS
     'Internal: queries for the rows of idempotency_keys, one per table, for idempotency_distributed_queries()';
 
--- Repeats the view idempotency_estimate. Returns one query for each table of records, which samples about 8 MiB and
+-- Repeats the view idempotency_estimate. Returns one query for each record table, which samples about 8 MiB and
 -- estimates for each operation: its records, the expired ones among them, since when the oldest of those is due, and
 -- their size. The sizes of the tables and the retentions are written into the query as constants.
 --
--- idempotency_shard_expressions(), called with NULL for all operations, supplies three expressions for a record r:
---
--- - retained_from is the time from which its retention counts. That is its stored time, or the commit of a late
---   transaction: one that was prepared or committed long after it wrote r, as idempotency_late_transaction records. It
---   is infinity until a purge has seen that a prepared transaction committed. The stored time is used then, because
---   otherwise a purge that has stopped would never be reported.
--- - cutoff is the time before which retained_from must lie for r to have expired.
--- - stored_fate is what a purge would do with r by its stored time: delete it, leave a tombstone, or nothing (NULL). So
---   count(fate) counts the expired records.
---
--- The steps are:
---
--- 1. measured reads the table's size on all shards, and gets those expressions.
--- 2. expression builds the values that the sample needs of r.
--- 3. sample builds the subquery that sums those values for each operation. Its select list has the columns that the
---    last step names: operation, records, expired, overdue, size and attempts. A stored time of -infinity cannot be
---    subtracted, so such a record counts as 0 seconds overdue. REPEATABLE (1) fixes the sample's seed.
+-- 1. measured reads the table's size on all shards, and gets the expressions of idempotency_shard_expressions(). Where
+--    retained_from is infinity, the stored time replaces it, or a purge that has stopped would never be reported.
+-- 2. expression builds the values that the sample needs of a record r.
+-- 3. sample builds the subquery that sums those values for each operation. A stored time of -infinity cannot be
+--    subtracted, so such a record counts as 0 seconds overdue.
 -- 4. The last step multiplies both counts by weight, to scale them up to the whole table. It divides table_bytes among
---    the operations by the sizes of their records, and history_bytes, the size of the history of attempts, by their
---    numbers of attempts.
+--    the operations by the sizes of their records, and history_bytes by their numbers of attempts.
 CREATE FUNCTION @extschema@.idempotency_estimate_queries(schema regnamespace) RETURNS SETOF text
 LANGUAGE sql VOLATILE PARALLEL UNSAFE ROWS 4
 SET search_path = pg_catalog, pg_temp

@@ -1,9 +1,7 @@
--- Monitoring of tables that Citus has distributed. The statements are built at run time, so that this file installs
--- without Citus.
+-- Monitoring of tables that Citus has distributed.
 
 -- A view reads tables as its owner, but Citus reads shards as the current user, who has no privilege on them. So on a
--- cluster, the views get their rows from this function. source names the view or table whose rows it returns. Times
--- reach the workers as text, so the SET clauses select a form that every node can read.
+-- cluster, the views get their rows from this function. source names the view or table whose rows it returns.
 CREATE FUNCTION @extschema@.idempotency_read_distributed(source text) RETURNS SETOF record
 LANGUAGE c VOLATILE PARALLEL UNSAFE
 SET DateStyle = ISO
@@ -70,8 +68,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_distributed_queries(text, text[], te
 -- 2. If the view is the source itself, that query becomes its definition. Otherwise the view keeps its definition, in
 --    which the query replaces the source's name.
 --
--- Step 2 compares names as text, so quote_all_identifiers is fixed instead of depending on the session. A column whose
--- type has no collation has attcollation 0, and NULLIF then omits its COLLATE clause.
+-- Step 2 compares names as text, so quote_all_identifiers is fixed instead of depending on the session.
 CREATE FUNCTION @extschema@.idempotency_distribute_views() RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp

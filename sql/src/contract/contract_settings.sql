@@ -1,23 +1,12 @@
 -- Checks of the settings that are passed to the functions in contract_changes.sql. They are not part of the table's
 -- constraint, which must accept every contract in an older dump.
---
--- A contract is an operation's row in operation_contract, and its other columns are the settings. An attempt is a
--- request that calls an external provider. If its outcome is unknown, it normally waits for an operator's verdict.
---
--- Intervals pass through text, as when a contract is converted to JSON and back. SET intervalstyle keeps the session's
--- style from changing how that text is printed and read.
---
--- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
--- The reason names the error for programs, and is NULL if it has no such name.
 
 -- configure_operation() takes its settings as a JSON object, and calls this function to check their names and types.
 -- It returns the message and hint for the first problem, or NULLs if there is none. For each setting, in order of name:
--- 1. The name must be a column of operation_contract. "attnum > 1" excludes the system columns and operation. The
---    message shows only 64 characters of an unknown name, which is more than any column has.
+-- 1. The name must be a column of operation_contract. The message shows only 64 characters of an unknown name, which is
+--    more than any column has.
 -- 2. An interval must be given as a string, null or 0, because any other number needs a unit.
 -- 3. The value must convert to the column's type, which jsonb_populate_record() tries.
---
--- The first argument only supplies the row type, so that the body need not name the extension's schema.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_settings_problem(
     contract @extschema@.operation_contract,
@@ -73,12 +62,12 @@ COMMENT ON FUNCTION @extschema@.idempotency_settings_problem(@extschema@.operati
 -- Checks the setting default_values before anything converts it to text, which could exhaust memory for a large value.
 -- The CASE names the first problem, and the final SELECT raises the error of that name. The order matters, because each
 -- check bounds the time and memory that the next one needs:
--- 1. size: the binary form is so large that the text must exceed the limit. #> with an empty path is the whole value.
+-- 1. size: the binary form is so large that the text must exceed the limit.
 -- 2. levels: there is an array or object below the last level allowed. $.**{n} selects the values at depth n.
 -- 3. size: the text of the numbers alone exceeds the limit. A running sum lets EXISTS stop as soon as it does.
 -- 4. number: a number is NaN or infinite. Only for those is x - x not zero.
 --
--- The table's constraint later checks the exact size of the text. ">> 20" converts bytes to MiB.
+-- The table's constraint later checks the exact size of the text.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_check_default_values(default_values jsonb) RETURNS void
 LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
@@ -116,14 +105,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_check_default_values(jsonb) IS
     'Internal: rejects default values that are too large, too deeply nested or not JSON';
 
--- Checks the intervals among the settings that a caller has just written to a contract.
---
--- The first statement converts the settings to a row c, and rejects an interval that is not positive in seconds, which
--- the table's constraint can miss. OFFSET 0 keeps the planner from repeating the conversion for each column.
---
--- The second statement warns (01000) about a string such as "30", which PostgreSQL reads as seconds although the caller
--- may have meant days. Its first pattern matches a bare number, with the spaces, @ or + that an interval may start
--- with. Its second pattern excludes zero, which needs no unit.
+-- Checks the intervals among the settings that a caller has just written to a contract. It rejects those that fail
+-- idempotency_are_positive(). It also warns about a string such as "30", which PostgreSQL reads as seconds although the
+-- caller may have meant days. The pattern allows the spaces, @ or + that an interval may start with.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_check_intervals(settings jsonb) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -204,9 +188,9 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
     'Internal: checks new settings after which an operation is not reconciled, and warns about their consequences';
 
--- A setting that applies only to attempts shows that the application is going to use them. The provider secret, from
--- which their idempotency keys for the provider are derived, is then created at once instead of by the first attempt,
--- so that the next backup contains it. A setting that is absent, or is reset with a JSON null, does not count.
+-- A setting that applies only to attempts shows that the application is going to use them. The provider secret is then
+-- created at once instead of by the first attempt, so that the next backup contains it. A setting that is absent, or is
+-- reset with a JSON null, does not count.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_prepare_attempts(settings jsonb) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE

@@ -1,12 +1,5 @@
--- Validates the rows of a request import, and inserts them in batches.
---
--- The user supplies the rows as the text of a query, and query_path is the search_path with which it runs.
--- idempotency_import_source() wraps that query to convert its columns, and adds the column invalid, which describes any
--- value that cannot be converted. A conflict is a reason why a row cannot be imported.
---
--- A key is held if a running transaction has inserted it and not yet committed, so that inserting it again would wait.
---
--- The extension's schema can be renamed, so a PL/pgSQL function looks it up and builds its statements at run time.
+-- Validates the rows of a request import, and inserts them in batches. A batch is a set of parallel arrays, such as
+-- scopes and keys, with one element per request. See source.sql for the user's query and for conflicts.
 
 -- Checks one row of an import as a first call would, and writes nothing. If the row is invalid, conflict says why and
 -- the other results are NULL. Otherwise is_held says whether a running transaction holds the key, and the last three
@@ -29,8 +22,7 @@ AS 'MODULE_PATHNAME', 'idempotency_imported_0_2';
 COMMENT ON FUNCTION @extschema@.idempotency_imported(text, text, text, jsonb, jsonb, int4) IS
     'Internal: validates a request, and returns as much of it as its contract stores, for import_requests()';
 
--- Returns whether a key already has a record. On Citus, idempotency_read_requests() calls it for each row, because
--- Citus cannot join the user's query with a distributed table. If there is no record, INTO sets has_record to NULL.
+-- Returns whether a key already has a record. On Citus, idempotency_read_requests() calls it for each row.
 CREATE FUNCTION @extschema@.idempotency_import_has_record(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -61,10 +53,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_has_record(text, text, text) 
 -- If max_rows is NULL, all those rows are returned. Otherwise at most max_rows are, and rows that have no response or
 -- whose key another transaction holds are left out, so that they do not use up the limit. A row with a value that
 -- cannot be converted is still returned.
---
--- The statement's four placeholders are, in order: materialization, the query, the condition has_record, and the
--- schema. A missing HTTP status is imported as 200. The column comparison says how a retry is compared with the
--- request.
 CREATE FUNCTION @extschema@.idempotency_read_requests(
     operation text,
     query text,
@@ -138,9 +126,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_read_requests(text, text, text, int4
     'Internal: validates the rows of an import source that have no record, and returns them as they would be stored. '
     'With max_rows, skips held keys and rows without a response';
 
--- Groups the rows of idempotency_read_requests() into batches for idempotency_import_batch(), in key order. Each result
--- row is one batch, as parallel arrays with one element per request. A batch ends at batch_size requests or at 8 MiB,
--- and the SELECT of zeros and NULLs then empties the variables for the next.
+-- Groups the rows of idempotency_read_requests() into batches for idempotency_import_batch(), in key order. A batch
+-- ends at batch_size requests or at 8 MiB.
 --
 -- A row with a conflict is only counted. At the end, the function warns if some rows merely have no response yet, and
 -- raises an error if there is any other conflict. RETURN NEXT collects all batches before the caller sees the first, so
@@ -235,16 +222,16 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_set_lock_timeout(int4) IS
     'Internal: sets lock_timeout for the current transaction, including its connections to Citus workers';
 
--- Inserts one batch of a request import as completed records, while the application may be using the same keys. The
--- batch arrives as parallel arrays. On return, they contain only the rows that are still held, for the caller to try
--- again, and written counts the new records. The variables free and held are lists of positions in those arrays.
+-- Inserts one batch of a request import as completed records, while the application may be using the same keys. On
+-- return, the arrays contain only the rows that are still held, for the caller to try again, and written counts the new
+-- records. The variables free and held are lists of positions in those arrays.
 -- 1. Divide the rows into free and held. idempotency_imported() reports that; it gets a dummy request, response and
 --    status.
 -- 2. Insert the free rows, step rows at a time, with a lock timeout of 100 ms. A timeout means that one of them is held
 --    after all. So halve step until that row is alone, and move it to held. After a success, double step again.
 -- 3. If may_wait is set and nothing was inserted, wait for the first held key and try to insert it. The wait ends with
 --    55P03 after the wait_timeout of the contract or else of the session, or after lock_timeout if that is shorter.
--- 4. Restore lock_timeout. Make the next purge read the whole table, because the new records have past times.
+-- 4. Restore lock_timeout, and reset the purge's summaries.
 -- 5. Reduce the arrays to the held rows.
 --
 -- All timeouts are in milliseconds, and 2147483647 is the largest int4. A wait_timeout of 0 means no wait, but would
@@ -263,7 +250,6 @@ CREATE FUNCTION @extschema@.idempotency_import_batch(
 ) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE

@@ -1,14 +1,5 @@
--- Imports requests from an application's existing key table. For the owner of the extension's tables.
---
--- The user supplies the rows as the text of a query, and query_path is the search_path with which it runs.
--- idempotency_import_source() wraps that query to convert its columns, and adds the column invalid, which describes any
--- value that cannot be converted. A conflict is a reason why a row cannot be imported.
---
--- A key is held if a running transaction has inserted it and not yet committed, so that inserting it again would wait.
--- A batch is a set of parallel arrays, such as scopes and keys, with one element per request.
---
--- idempotency_raise(SQLSTATE, message, hint, reason) raises an error, or a warning for 01000, if its SELECT has a row.
--- The reason names the error for programs, and is NULL if it has no such name.
+-- Imports requests from an application's existing key table, for the table owner. source.sql explains the user's query
+-- and conflicts, and request_batches.sql the batches.
 
 -- Does the work of import_requests(), which the user calls until it returns 0. So written may be 0 only if no key is
 -- left to import, even if running transactions hold some of the keys. The outer loop therefore makes up to two passes:
@@ -60,11 +51,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_write_requests(text, text, int4, tex
     'Internal: inserts up to max_rows records of an import source, for import_requests(). Conflicts raise an error';
 
 -- Raises an error unless the caller is the table owner, the operation can be imported, and the user's query returns six
--- columns that can be cast to the listed types. That last check reads at most max_rows rows, with query_path as the
--- search_path.
---
--- idempotency_imported() validates one row of an import. Here it gets a dummy scope and key ('-'), no request, the
--- response 0 and the status 200, so any conflict concerns the operation.
+-- columns that can be cast to the listed types. That last check reads at most max_rows rows.
 CREATE FUNCTION @extschema@.idempotency_require_import(
     operation text,
     query text,
@@ -91,8 +78,7 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_require_import(text, text, text, int4) IS
     'Internal: validates the arguments of import_requests() and find_request_import_conflicts()';
 
--- Every request import starts here. The first statement checks the arguments, and reads 0 rows of the user's query. The
--- second returns that query wrapped in one that has these column names and types.
+-- Every request import starts here. Checks the arguments without reading a row, and returns the wrapped query.
 CREATE FUNCTION @extschema@.idempotency_request_import_source(operation text, query text, query_path text) RETURNS text
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -106,7 +92,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_request_import_source(text, text, te
     'Internal: validates the arguments of a request import and returns its source query';
 
 -- Lists the rows that import_requests() would reject or skip, so that the owner can correct them first. Keys that
--- already have a record are not checked. The NULL is max_rows: every row is read.
+-- already have a record are not checked.
 CREATE FUNCTION @extschema@.find_request_import_conflicts(
     operation text,
     query text,
@@ -130,8 +116,7 @@ COMMENT ON FUNCTION @extschema@.find_request_import_conflicts(text, text, text) 
     'nothing. Errors: those of the query, 22023 invalid argument, 42501 not the owner';
 
 -- Imports up to max_rows requests in the caller's transaction, and returns their number. The owner repeats the call
--- until it returns 0. idempotency_request_import_source() checks the caller and the other arguments, and wraps the
--- query.
+-- until it returns 0.
 CREATE FUNCTION @extschema@.import_requests(
     operation text,
     query text,
@@ -163,7 +148,7 @@ COMMENT ON FUNCTION @extschema@.import_requests(text, text, int4, text) IS
 -- yields the message for "cannot commit at all" in the session's language. If the two are equal, the procedure cannot
 -- commit either.
 --
--- The wording "Reason: NAME." in DETAIL is frozen, because released client packages parse it.
+-- DETAIL must keep the frozen wording of idempotency_raise().
 CREATE FUNCTION @extschema@.idempotency_import_require_commit(commit_error text) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -184,16 +169,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_require_commit(text) IS
     'Internal: raises an error if import_all_requests() cannot commit';
 
 -- Imports all rows of the user's query while the application keeps running. It commits after each batch, so that the
--- imported keys are not locked for long. A key that a running transaction holds is postponed: the variable held carries
--- such rows from batch to batch, and held.written is the number of records that the last insert created.
+-- imported keys are not locked for long. A held key is postponed: the variable held carries such rows from batch to
+-- batch, and held.written is the number of records that the last insert created.
 -- 1. Check batch_size, and check with a trial COMMIT that the caller is not inside a transaction block.
 -- 2. Start a transaction at READ COMMITTED, a level that COMMIT AND CHAIN keeps. Validate and wrap the query.
 -- 3. Read the query once, into batches. remaining counts the rows of the batches that are still to come.
 -- 4. Insert each batch together with the held rows, without waiting (the argument false), and commit.
 -- 5. After the last batch, or if more rows are held than the batch had, wait for held keys (the argument true), with a
 --    commit after each call.
---
--- A procedure with a SET clause cannot commit, so this one has no search_path and qualifies every name.
 CREATE PROCEDURE @extschema@.import_all_requests(
     operation text,
     query text,

@@ -1,11 +1,11 @@
 -- Converts the columns of an import's query, for the import of requests and of messages.
 --
--- A conflict is a reason why a row cannot be imported. An import reports conflicts for all rows, so a conversion must
--- not raise an error at the first invalid value.
+-- The user supplies the rows as the text of a query, and query_path is the search_path with which it runs. A conflict
+-- is a reason why a row cannot be imported. An import reports the conflicts of all rows, so a conversion must not raise
+-- an error at the first invalid value.
 
--- This function and the next two return NULL for an invalid value, so that an import can list the row as a conflict
--- instead of failing. There is one per type, because another role's overload could capture the calls of a polymorphic
--- function.
+-- This function and the next two return NULL for an invalid value. There is one per type, because another role's
+-- overload could capture the calls of a polymorphic function.
 CREATE FUNCTION @extschema@.idempotency_import_jsonb(value text) RETURNS jsonb
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -19,7 +19,6 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_jsonb(text) IS
     'Internal: converts text to jsonb, or returns NULL if it is not valid';
 
--- Returns NULL if the text is not a valid int4, so that an import can list the row as a conflict instead of failing.
 CREATE FUNCTION @extschema@.idempotency_import_int4(value text) RETURNS int4
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -33,8 +32,7 @@ $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
     'Internal: converts text to int4, or returns NULL if it is not valid';
 
--- Converts a time that an import's query returns in another type, usually as text. An invalid time becomes NULL, which
--- the import lists as a conflict.
+-- Converts a time that an import's query returns in another type, usually as text.
 --
 -- A date such as 03/04/2027 depends on DateStyle, and a record with a misread date can be purged early. So the function
 -- also reads the value with each order of day, month and year, and warns if one gives another valid time. Checking here
@@ -85,16 +83,14 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
 -- An import reads a query that the user has written, whose columns can have any names and types. This function returns
 -- the text of a query that wraps it, and converts its columns, by position, to the given names and types:
 --     SELECT q.id::text COLLATE "C" AS id, ..., CASE ... END AS invalid FROM (query) AS q (id, ...)
--- The column invalid is NULL, or says which of the row's values cannot be converted. query_path is the search_path of
--- the user's query.
+-- The column invalid is NULL, or says which of the row's values cannot be converted.
 -- 1. Find the type and collation of each column, without reading any row.
 -- 2. Choose each column's conversion: a plain cast, or idempotency_import_TYPE() if a value could be invalid.
 -- 3. Warn about a column whose meaning the conversion may change: an identifier that did not compare like text, or a
 --    time without a zone.
 --
 -- A value could be invalid if its type has no cast to the target, or is one of those listed, whose cast can fail or
--- round. The function also clears idempotency_import.has_warned, so that each import can warn once about an ambiguous
--- date.
+-- round.
 CREATE FUNCTION @extschema@.idempotency_import_source(
     query text,
     query_path text,

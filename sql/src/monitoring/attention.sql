@@ -1,7 +1,5 @@
 -- What needs an operator's attention, and how to end it. The notes at the top of views.sql apply here too.
 --
--- An attempt performs an effect outside the database, by calling a provider. Its worker holds it for a limited time,
--- the lease. If the outcome is not recorded, an operator asks the provider and passes a verdict to reconcile_attempt().
 -- An attempt that needs attention has one of these kinds:
 --
 --   unknown   it is marked as having an unknown outcome
@@ -10,8 +8,8 @@
 --   released  it is free for another run and has no outcome in doubt, but no retry came within the retention
 
 -- Returns the statement that an operator should run next for a kind of row in idempotency_attention, or NULL if this
--- function has none. For an attempt, that is a call of reconcile_attempt() with placeholders to fill in; that for the
--- verdict lists the ones possible for the kind. The row of pg_class only supplies the extension's schema.
+-- function has none. For an attempt, that is a call of reconcile_attempt() with placeholders to fill in. The verdict's
+-- placeholder lists the verdicts that the kind allows.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_next_statement(
     kind text,
@@ -45,9 +43,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_next_statement(text, text, text, tex
 -- Lists the attempts in state pending or unknown, and decides which of them need attention. idempotency_attention,
 -- idempotency_metrics and idempotency_recoverable_attempt are built on this view, and check the user's access.
 --
--- An attempt can have several runs, and r.attempt is the number of the current one. A lease_until of -infinity marks a
--- released attempt, which no worker holds. A run is "unsettled" if it may have called the provider and its outcome is
--- unknown. Two events settle a run: released, by which its worker declares that it did not call the provider, and
+-- Two events settle a run: released, by which its worker declares that it did not call the provider, and
 -- reconciled_retry, the verdict retry, which also settles all earlier runs.
 --
 -- For each record r, h summarizes the history, a derives from when the attempt is unsettled, and k classifies it.
@@ -143,9 +139,7 @@ COMMENT ON VIEW @extschema@.idempotency_unfinished_attempt IS
 -- 2. Prepared transactions that hold keys.
 -- 3. Operations whose expired records have not been purged.
 --
--- The last two belong to no scope, so they need access to all scopes, for which idempotency_has_access() takes NULL.
---
--- idempotency_before(retention, '0') is the current time less the retention.
+-- The last two belong to no scope, so they need access to all scopes.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_attention WITH (security_barrier) AS
     SELECT a.kind, r.scope, r.operation, r.request_key,

@@ -1,8 +1,4 @@
 -- Explains the state of a key.
---
--- An attempt is a request whose effect is outside the database. Its worker holds it until lease_until, which is
--- -infinity once the worker has released it. An operation is reconciled if its attempts with an unknown outcome wait
--- for a verdict from reconcile_attempt(), instead of being purged.
 
 -- Reads a key's record without its request and response, and finds any uncommitted transaction that holds the key.
 -- state is NULL if no record is visible. holder is that transaction's ID or, if it runs on another Citus node, the
@@ -36,8 +32,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_look(text, text, text) IS
 --    blocked, they follow the waits to the "root blocker", which is the one to end.
 -- 3. The three CTEs named *_lines list every possible sentence, each with its position and its condition. The final
 --    SELECT returns the sentences whose condition holds.
---
--- In pg_locks, the locks of a prepared transaction have no pid. Such a transaction is identified by its name, gid.
 CREATE FUNCTION @extschema@.explain_request(
     scope text,
     operation text,

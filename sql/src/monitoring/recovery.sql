@@ -1,9 +1,4 @@
 -- Lists the attempts that a recovery job must reconcile. The notes at the top of views.sql apply here too.
---
--- An attempt calls an external provider, in one or more runs. A run is unsettled if it may have called the provider and
--- its outcome is unknown. An attempt is released if its worker has given it up, and stale if its lease has expired or
--- it was released with an unsettled run. The job asks the provider for the outcome, and passes it to
--- reconcile_attempt() as the verdict.
 
 -- The attempts that a recovery job must settle, in the scopes to which the user has the access level operate. They are
 -- of two sorts. An unknown or stale attempt may have called the provider. A "freed" attempt was released with no
@@ -31,9 +26,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_recovery(text, interval, int4)
 -- A recovery job calls this function to get a page of attempts, and then passes each to reconcile_attempt(). For the
 -- next page, it passes the last row's scope and key as after_scope and after_key.
 --
--- The first statement checks the arguments and the caller. The second selects the page r, and then reads each attempt a
--- with find_attempt() for its provider key, request and fencing token. In the result, needs_decision means that some
--- run may have called the provider, and is_freed that the attempt was released with no unsettled run.
+-- In the result, needs_decision means that some run may have called the provider.
 --
 -- For the first page, the empty strings sort before every scope and key. JIT is off, because compiling the view's many
 -- expressions can take longer than reading a page.

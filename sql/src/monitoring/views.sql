@@ -5,10 +5,6 @@
 -- runs only once, and otherwise checks each row's scope. On Citus, idempotency_distribute_views() redefines the views.
 --
 -- In idempotency_has_access(), a NULL scope stands for all scopes.
---
--- A tombstone is a record in the state gone, which keeps only the key, so that a retry is rejected. A late transaction
--- is one that was prepared, or that committed more than a second after it wrote a record. idempotency_late_transaction
--- lists them, so that the retention of their records counts from the commit instead of the stored time.
 
 CREATE FUNCTION @extschema@.idempotency_has_access(
     access text,
@@ -35,8 +31,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_sees_account(int8) IS
 --
 -- The subquery k gives each table the columns of idempotency_record, with NULL for those that it lacks. The user's
 -- access level for the record's scope then decides what is shown: read shows the row, support adds the stored bodies
--- and the provider key, and operate also adds the fencing token. A NULL scope in idempotency_has_access() asks for
--- access to all scopes.
+-- and the provider key, and operate also adds the fencing token.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
     SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
@@ -134,9 +129,7 @@ COMMENT ON VIEW @extschema@.idempotency_attempt_events IS
 -- longer than the query. The LIMIT clauses, which no sample reaches, and passing g through an array keep its cost
 -- estimate low.
 --
--- idempotency_before() subtracts its two intervals from the current time, so forgotten_before applies to tombstones.
--- idempotency_fate() is NULL for a record that a purge would keep. REPEATABLE (1) fixes the sample's seed, so that the
--- estimates do not vary by chance between two reads.
+-- REPEATABLE (1) fixes the sample's seed, so that the estimates do not vary by chance between two reads.
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_estimate WITH (security_barrier) AS
     WITH sample (relation, operation, state, completed_at, writer, size, attempts) AS (

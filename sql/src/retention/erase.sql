@@ -1,7 +1,6 @@
 -- Erasure of stored requests and responses on demand, before their retention has passed.
 --
--- Erasing a request turns its record into a tombstone, which has the state gone and keeps only the key. Erasing a
--- message only removes its content. An attempt is a request that calls an external provider, in one or more runs.
+-- Erasing a request turns its record into a tombstone. Erasing a message only removes its content.
 
 -- Erases stored requests and responses, and returns the number of erased records. The keys stay, so that a retry is
 -- still recognized. forget_scope() passes only a scope, and forget_request() also an operation and a key. account_id is
@@ -14,9 +13,8 @@
 -- 4. reports any unfinished record that is left: as a warning for a scope, and as an error for a single request.
 --
 -- The statements are built from the fragments of idempotency_record_tables(), in which $1 to $4 are this function's
--- arguments. $5 is the current time. is_of_scope and is_request select the records, mark_gone has the assignments for a
--- tombstone, and erase those for a message, or NULL in the other tables. is_erased skips a message that was erased
--- before. Only idempotency_record has attempts, so step 3 also checks the history only for that table.
+-- arguments. $5 is the current time. Only idempotency_record has attempts, so step 3 also checks the history only for
+-- that table.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_forget_rows(
     scope text,
@@ -26,7 +24,6 @@ CREATE FUNCTION @extschema@.idempotency_forget_rows(
 ) RETURNS int8
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE

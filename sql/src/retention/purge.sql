@@ -1,14 +1,5 @@
 -- Purging of expired records, by the rule in idempotency_fate(). The library runs the statements and caches their
 -- plans.
---
--- A purge passes over the blocks of the four record tables in batches, and one complete pass is a round. A record is
--- due once its operation's retention has passed. The purge then deletes it, or leaves a tombstone for the tombstone
--- retention. A tombstone is a record in the state gone, which keeps only the key, so that a retry is rejected. A
--- summary says until when no record in a range of blocks can be due, so that rounds can skip the range.
---
--- A late transaction is one that was prepared, or that committed more than a second after it wrote a record.
--- idempotency_late_transaction lists them, so that the retention of their records counts from the commit instead of the
--- stored time.
 
 -- Both editions.
 CREATE TABLE @extschema@.idempotency_purge_state (
@@ -29,7 +20,7 @@ CREATE TRIGGER idempotency_purge_state_replicated
     FOR EACH ROW EXECUTE FUNCTION @extschema@.idempotency_keep_local();
 ALTER TABLE @extschema@.idempotency_purge_state ENABLE REPLICA TRIGGER idempotency_purge_state_replicated;
 
--- This table is not dumped, because block numbers change in a restore.
+-- Like idempotency_purge_summary, this table has block numbers, and so is not dumped.
 COMMENT ON TABLE @extschema@.idempotency_purge_state IS
     'Progress of purging in each table of records or its partitions';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.relation IS 'Table or partition';
@@ -53,10 +44,9 @@ COMMENT ON INDEX @extschema@.idempotency_purge_state_pkey IS 'Used to look up th
 COMMENT ON TRIGGER idempotency_purge_state_replicated ON @extschema@.idempotency_purge_state IS
     'Skips replicated rows: block numbers are those of this server';
 
--- Each transaction that commits late adds a row to idempotency_late_transaction, so that the retention of its records
--- counts from its commit, seen_at. Each round of purging calls this function to keep that table small:
+-- Each round of purging calls this function to keep idempotency_late_transaction small:
 --
--- 1. candidate assigns the rows to slots of time by seen_at. Older rows get wider slots.
+-- 1. candidate assigns the rows to slots of time by seen_at, the time of the commit. Older rows get wider slots.
 -- 2. locked selects the rows to change: those that share a slot, those that are too old to matter, and those of
 --    prepared transactions, which have no seen_at yet. Such a row is visible only once its transaction has committed.
 -- 3. part deletes these rows, and the INSERT writes one merged row per slot, leaving out the rows that are too old.
@@ -64,9 +54,8 @@ COMMENT ON TRIGGER idempotency_purge_state_replicated ON @extschema@.idempotency
 -- A merged row covers the IDs and the periods of its parts and has their latest time, so merging can only delay a
 -- purge. One statement replaces the rows, so that every snapshot sees either the parts or the merged row.
 --
--- A row's period is from started_at to seen_at, and last_transaction_id is NULL if it has a single ID. IDs are
--- converted through text, because xid has no cast to an integer. IS TRUE makes a row without seen_at count as not
--- expired.
+-- last_transaction_id is NULL if a row has a single ID. IDs are converted through text, because xid has no cast to an
+-- integer. IS TRUE makes a row without seen_at count as not expired.
 CREATE FUNCTION @extschema@.idempotency_compact_late_transactions() RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -121,12 +110,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_compact_late_transactions() IS
     'Internal: merges and deletes rows of idempotency_late_transaction, without waiting';
 
--- A purge calls this function before each round, which is one pass over all record tables. The first statement makes
--- idempotency_purge_state list exactly the current tables, or their leaf partitions, and deletes the summaries of any
--- others. The second compacts the late transactions, and the third returns the new round's number.
---
--- pg_partition_tree() has no rows for an ordinary table, so COALESCE then takes the table itself. ON CONFLICT allows
--- for another purge that begins a round concurrently.
+-- A purge calls this function before each round, and gets the round's number. It makes idempotency_purge_state list
+-- exactly the current tables, or their leaf partitions, and deletes the summaries of any others. ON CONFLICT allows for
+-- another purge that begins a round concurrently.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_begin_round() RETURNS int8
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
@@ -187,13 +173,10 @@ COMMENT ON FUNCTION @extschema@.idempotency_oldest_records(regclass, text, text)
 -- range can be due. Later rounds skip the range until then.
 --
 -- 1. source builds the select list that reads a record's operation, state and completion time from this table, as r.
---    t.state is an SQL expression, in which {schema} stands for the extension's schema, and t.completed_at is a name.
--- 2. contract has the retentions of the operations that the table can hold. idempotency_retentions() maps each
---    operation to the pair [retention, tombstone retention].
+-- 2. contract has the retentions of the operations that the table can hold.
 -- 3. summary reads each range, and computes the earliest time at which one of its records is due. Pending and
 --    unknown records do not count, because the scan of blocks never purges them.
 --
--- A summary's fingerprint lets a later round discard it if a retention has changed or the table was rewritten.
 -- Times are seconds since the epoch, because a retention may exceed the range of timestamptz.
 CREATE FUNCTION @extschema@.idempotency_summarize_blocks(
     records regclass,

@@ -3,9 +3,6 @@
 --
 -- A range has 128 blocks. Only the purge that has locked a table's row in idempotency_purge_state changes its
 -- summaries.
---
--- A record is due once its retention has passed, and a round is one pass of the purge over all record tables. A
--- tombstone is what a purge can leave of a record: only the key, until the tombstone retention has passed too.
 
 CREATE TABLE @extschema@.idempotency_purge_summary (
     relation regclass NOT NULL,
@@ -38,7 +35,6 @@ COMMENT ON TRIGGER idempotency_purge_summary_replicated ON @extschema@.idempoten
 -- An import writes records with past times, which can be due in a range that a summary lets the purge skip. So imports,
 -- like reset_purge_summaries(), call this function. It inserts a marker, a row without first_block, for the named table
 -- or for each of its leaf partitions. The next round finds the marker, and deletes all summaries of that table.
--- pg_partition_tree() has no rows for an ordinary table, so COALESCE then takes the table itself.
 CREATE FUNCTION @extschema@.idempotency_reset_summaries(table_name text) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -82,9 +78,9 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_summary_fingerprint(regclass, jsonb) IS
     'Internal: hash that changes when a retention changes or the table is rewritten';
 
--- A purge calls this function when a round reaches the given table or partition. A summary is deleted if its period
--- has ended, or if the retentions or the table's file have changed. If idempotency_reset_summaries() has left a marker,
--- which is a row without first_block, all rows of the table are deleted, including the marker.
+-- A purge calls this function when a round reaches the given table or partition. A summary is deleted if its period has
+-- ended or its fingerprint has changed. After a marker from idempotency_reset_summaries(), all the table's rows are
+-- deleted, including the marker.
 CREATE FUNCTION @extschema@.idempotency_expire_summaries(records regclass) RETURNS void
 LANGUAGE sql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -102,8 +98,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_expire_summaries(regclass) IS
 
 -- When a purge turns a record into a tombstone, the new row version can land in any block. That block's summary does
 -- not account for it, and could make later rounds skip the tombstone when it is due. So the purge passes the ctids of
--- its new tombstones to this function, which deletes the summaries of their ranges, so that those are read again. With
--- NULL, it does nothing.
+-- its new tombstones to this function, which deletes the summaries of their ranges, so that those are read again.
 CREATE FUNCTION @extschema@.idempotency_drop_summaries(records regclass, tombstones tid[]) RETURNS void
 LANGUAGE sql VOLATILE STRICT PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -119,7 +114,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_drop_summaries(regclass, tid[]) IS
     'Internal: deletes the summaries of the ranges into which a purge has written tombstones';
 
 -- Before each batch, a purge passes the blocks that it has yet to read, and this function narrows them to the first
--- stretch that no summary covers. A summary covers a range of 128 blocks that starts at a multiple of 128.
+-- stretch that no summary covers.
 --
 -- The new start, f.block, is in the first range without a summary. The new end is the start of the next range that has
 -- one. If all ranges have a summary, both results are end_block.

@@ -1,8 +1,5 @@
 -- Purging of attempts that never finished, for operations with "reconcile": false. These records have no completion
 -- time, so the scan of blocks in purge.sql passes over them. Both editions and Citus use this step instead.
---
--- An attempt's worker holds it for a limited time, the lease, or releases it earlier. A purged attempt is deleted or,
--- if the contract has a tombstone retention, becomes a tombstone, which keeps only the key so that a retry is rejected.
 
 -- A purge calls this function before it scans the given table, idempotency_record or one of its partitions. If an
 -- operation has "reconcile": false, nobody settles its unfinished attempts, so their retention counts from the end of
@@ -15,10 +12,8 @@
 -- time because Citus locks rows only in a statement that names a single shard by constants. Without Citus, there is one
 -- group.
 --
--- An attempt has expired if its lease ended before expired_before, the current time less the retention.
--- forgotten_before is earlier by the tombstone retention. A contract is skipped if another transaction is changing it,
--- or if idempotency_are_positive() finds an interval that is zero or negative in seconds. The latter is invalid, so the
--- operation's records are kept, and verify_idempotency() reports it.
+-- expired_before and forgotten_before are those of idempotency_fate(), and are compared with the end of the lease. As
+-- in idempotency_expiry(), an invalid contract is skipped. So is one that another transaction is changing.
 --
 -- With the names of the parts in place of their placeholders, the two queries that select attempts are:
 --
@@ -38,7 +33,6 @@ CREATE FUNCTION @extschema@.idempotency_purge_unfinished(
 ) RETURNS record
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
--- Citus sends timestamps to workers as text in the session's DateStyle, so use an unambiguous format.
 SET DateStyle = ISO
 AS $function$
 DECLARE

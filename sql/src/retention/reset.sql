@@ -1,16 +1,12 @@
--- Deletes one key, so that its request or message can be processed again. Both editions share this function.
+-- Resetting a key.
 
--- The tables' owner calls this function to have a request or message performed again, which the key would prevent.
+-- The table owner calls this function to have a request or message performed again, which its key would prevent. It
+-- deletes the record and any history of attempts, and writes the reset to the server log. Without a record, it returns
+-- false. An unfinished or abandoned key is rejected.
 --
--- 1. It requires the owner, and looks up the key's state. Without a record, it returns false. An unfinished or
---    abandoned key is rejected. The state gone is a tombstone, the key of a purged or erased record.
--- 2. It selects the operation's row of idempotency_record_tables(). That is the row whose built_in equals the operation
---    or, failing that, the row of idempotency_record, whose built_in is NULL.
--- 3. It deletes the record and any history of attempts, and writes the reset to the server log.
---
--- That row's fragment is_request takes the scope, account, operation and key as $1 to $4. Only a debit needs the
--- account, which is its scope; otherwise $2 is NULL. The fragment state is an expression for the record's state.
--- Variables take the arguments' collation, and replace() can fail with a nondeterministic one, so it gets COLLATE "C".
+-- The statements are built from idempotency_record_tables(), where $2 is the account. Only a debit needs that, as its
+-- scope. Variables take the arguments' collation, and replace() can fail with a nondeterministic one, so it gets
+-- COLLATE "C".
 -- Both editions.
 CREATE FUNCTION @extschema@.reset_request(scope text, operation text, request_key text) RETURNS bool
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE COST 1000

@@ -1,11 +1,5 @@
--- Retention of records and tombstones. idempotency_fate() has the rule for finished records.
---
--- An operation's contract can give its finished records a retention, after which a purge removes them. With a tombstone
--- retention, the purge first leaves a tombstone for that much longer. A tombstone is a record in the state gone, which
--- keeps only the key, so that a retry is rejected. An abandoned key is one that was canceled, so that its request is
--- never performed.
---
--- The built-in operations, which are debits, credits and accepted messages, each have a dedicated table of records.
+-- Retention of records and tombstones: when they expire, what a purge does with them, and how each record table stores
+-- their state.
 
 -- The SQL edition has its own version.
 CREATE TABLE @extschema@.idempotency_late_transaction (
@@ -57,14 +51,12 @@ COMMENT ON TRIGGER idempotency_late_transaction_replicated ON @extschema@.idempo
 
 -- The rule by which every purge treats a finished record. expired_before is the current time less the retention, and
 -- forgotten_before is earlier by the tombstone retention, or NULL without one. A record that finished before
--- expired_before becomes a tombstone, which has the state gone, or is deleted if there is no tombstone retention. A
--- record or tombstone that finished before forgotten_before is deleted.
+-- expired_before becomes a tombstone, or is deleted if there is no tombstone retention. A record or tombstone that
+-- finished before forgotten_before is deleted.
 --
 -- An abandoned key leaves a tombstone even without a tombstone retention, because abandon_request() has promised to
 -- reject it. The verdict abandoned of reconcile_attempt() makes no such promise, so the callers delete those records
 -- instead. They recognize them by the history's event abandoned, which has a note only after a verdict.
---
--- This function has no SET clause, so that the planner can inline it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_fate(
     state text,
@@ -86,7 +78,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_fate(text, timestamptz, timestamptz,
     'Internal: what a purge does with a record: deleted; gone, which leaves a tombstone; NULL, nothing';
 
 -- Returns the time before which a record must have finished to have expired. For the expiry of a tombstone, pass the
--- tombstone retention as more. This function has no SET clause, so that the planner can inline it.
+-- tombstone retention as more.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_before(retention interval, more interval DEFAULT '0') RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
@@ -103,9 +95,8 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_before(interval, interval) IS
     'Internal: current time less one or two retentions; NULL if one of them is NULL';
 
--- An operation's records have expired if they finished before expired_before, and its tombstones if they finished
--- before forgotten_before, which is NULL without a tombstone retention. A contract with an interval that is not
--- positive is left out, so that its records are not purged; verify_idempotency() reports it.
+-- Returns each operation's expired_before and forgotten_before, for idempotency_fate(). A contract with an interval
+-- that is not positive is left out, so that its records are not purged; verify_idempotency() reports it.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_expiry(
     OUT operation text,
@@ -146,7 +137,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_expired(text, text, timestamptz) 
 
 -- request_result has no state column, so JSON null in its two columns encodes the state, as in src/record/debit.rs. A
 -- debit with a request is pending until it has a response. An abandoned key has neither, and a tombstone has no request
--- but the response "gone". This function has no SET clause, so that the planner can inline it.
+-- but the response "gone".
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_debit_state(request jsonb, response jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -159,7 +150,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_debit_state(jsonb, jsonb) IS
     'Internal: state of a record in request_result';
 
 -- processed_message has no state column. Valid amounts are positive, so zero marks a tombstone, as in
--- src/record/credit.rs. This function has no SET clause, so that the planner can inline it.
+-- src/record/credit.rs.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_credit_state(amount int8) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -170,8 +161,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_credit_state(int8) IS
     'Internal: state of a record in processed_message';
 
 -- accepted_message has no state column, so JSON null in comparison marks a row that is not an accepted message, as in
--- src/record/message.rs. Such a row is an abandoned ID if message is SQL NULL, and otherwise a tombstone. This function
--- has no SET clause, so that the planner can inline it.
+-- src/record/message.rs. Such a row is an abandoned ID if message is SQL NULL, and otherwise a tombstone.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_acceptance_state(message jsonb, comparison jsonb) RETURNS text
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
