@@ -236,6 +236,30 @@ BEGIN
                                      '@extschema@', target);
     END LOOP;
 
+    -- Calls need an index that ON CONFLICT can use on exactly the columns of each record table's key. Calls before
+    -- 0.16.0 also accepted a key with other columns, so an update would make them fail. Running the installed version
+    -- again changes no call, and only warns, because applications do that at every start.
+    SELECT string_agg('Table ' || t.name || ' needs PRIMARY KEY (' || key || ').', ' ' ORDER BY t.n) INTO item
+      FROM unnest('{request_result,processed_message,accepted_message,accepted_position,idempotency_record}'::text[])
+               WITH ORDINALITY AS t (name, n),
+           substring(parts ->> ('TABLE ' || t.name) FROM 'PRIMARY KEY [(]([^)]*)') AS key,
+           string_to_array(key, ', ') AS columns
+     WHERE installed_version <> '@version@' AND 'TABLE ' || t.name = ANY (old_objects)
+       AND (SELECT bool_and(i.indimmediate) FROM pg_index AS i
+             WHERE i.indrelid = to_regclass(t.name) AND i.indisunique AND i.indisvalid AND i.indpred IS NULL
+               AND i.indnkeyatts = cardinality(columns)
+               AND columns <@ ARRAY(SELECT a.attname::text FROM pg_attribute AS a
+                                     WHERE a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1]))
+           ) IS NOT TRUE;
+    IF item IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING
+            MESSAGE = 'cannot update "idempotency", because a primary key in schema ' || target || ' was changed',
+            DETAIL = item,
+            HINT = 'Retries may have repeated their work, so first look for duplicate keys with ' || target
+                   || '.verify_idempotency(). Then restore each primary key, and run the update again. '
+                      'Replace a table that is partitioned by time with a plain table.';
+    END IF;
+
     -- Find the relations to change, in a subtransaction that is rolled back to release its locks.
     IF installed_version IS NOT NULL THEN
         BEGIN

@@ -85,6 +85,10 @@ END $$;
 --   accept:v1      accepted_message     extra is the column comparison
 --   debit:v1       request_result       account_id replaces scope, and extra is the response
 --   consume:v1     processed_message    account_id and amount describe the credit
+--
+-- Every ON CONFLICT on a record table names the key's columns, so that the call fails (42P10) if they are no longer
+-- unique. With the constraint's name, a key that has gained a time column would admit duplicates. The columns are
+-- qualified, because the arguments have the same names.
 CREATE FUNCTION @extschema@.idempotency_insert(
     bound int4, scope text, operation text, request_key text, request jsonb, extra jsonb DEFAULT NULL,
     account_id int8 DEFAULT NULL, amount int8 DEFAULT NULL, lease_until timestamptz DEFAULT NULL,
@@ -102,20 +106,21 @@ BEGIN
                (scope, operation, request_key, request, attempt, lease_until, token, provider_key)
         VALUES (scope, operation, request_key, request, CASE WHEN token IS NOT NULL THEN 1 END, lease_until, token,
                 provider_key)
-            ON CONFLICT ON CONSTRAINT idempotency_record_pkey DO NOTHING RETURNING r.created_at INTO created_at;
+            ON CONFLICT ((r.scope), (r.operation), (r.request_key)) DO NOTHING RETURNING r.created_at INTO created_at;
     -- accept:v1 is the only built-in operation without an account.
     ELSIF account_id IS NULL THEN
         INSERT INTO @extschema@.accepted_message AS r (subscriber, message_id, message, comparison)
         VALUES (scope, request_key, request, extra)
-            ON CONFLICT ON CONSTRAINT accepted_message_pkey DO NOTHING RETURNING r.accepted_at INTO created_at;
+            ON CONFLICT ((r.subscriber), (r.message_id)) DO NOTHING RETURNING r.accepted_at INTO created_at;
     ELSIF operation = 'debit:v1' THEN
         INSERT INTO @extschema@.request_result AS r (account_id, operation, request_key, request, response)
         VALUES (account_id, operation, request_key, request, extra)
-            ON CONFLICT ON CONSTRAINT request_result_pkey DO NOTHING RETURNING r.created_at INTO created_at;
+            ON CONFLICT ((r.account_id), (r.operation), (r.request_key)) DO NOTHING
+            RETURNING r.created_at INTO created_at;
     ELSE
         INSERT INTO @extschema@.processed_message AS r (subscriber, message_id, account_id, amount, message)
         VALUES (scope, request_key::uuid, account_id, amount, request)
-            ON CONFLICT ON CONSTRAINT processed_message_pkey DO NOTHING RETURNING r.processed_at INTO created_at;
+            ON CONFLICT ((r.subscriber), (r.message_id)) DO NOTHING RETURNING r.processed_at INTO created_at;
     END IF;
 END $$;
 

@@ -73,7 +73,7 @@ BEGIN
         INSERT INTO accepted_message AS a (subscriber, message_id, message)
         SELECT subscriber, m.id, m.message FROM unnest(message_ids, messages) AS m (id, message)
          ORDER BY m.id COLLATE "C"
-            ON CONFLICT ON CONSTRAINT accepted_message_pkey DO NOTHING RETURNING a.message_id)
+            ON CONFLICT ((a.subscriber), (a.message_id)) DO NOTHING RETURNING a.message_id)
     SELECT ARRAY(TABLE new) INTO inserted;
 END $$;
 

@@ -14,7 +14,7 @@ BEGIN
         RETURN idempotency_advance_within(current_setting('lock_timeout'), bound, subscriber, stream, first, last);
     END IF;
     INSERT INTO @extschema@.accepted_position AS p (subscriber, stream, position) VALUES (subscriber, stream, last)
-        ON CONFLICT ON CONSTRAINT accepted_position_pkey
+        ON CONFLICT ((p.subscriber), (p.stream))
         DO UPDATE SET position = last, accepted_at = clock_timestamp() WHERE p.position < first;
     RETURN FOUND;
 END $$;
