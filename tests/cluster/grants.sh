@@ -60,3 +60,10 @@ check 'a grant that warns gives USAGE on no node' f "$(has_usage)"
 
 check 'the owner of distributed tables cannot be set' 55000 \
     "$(PGUSER=postgres sqlstate_of run -c "SELECT idempotency_set_owner('app')")"
+
+export PGUSER=postgres
+setup -c 'CREATE ROLE heir LOGIN' -c 'REASSIGN OWNED BY keeper TO heir'
+check_match 'a new owner of distributed tables is reported without a statement' '^heir owns the tables.* on Citus\|$' \
+    "$(run -c 'SELECT problem, next_statement FROM verify_idempotency()')"
+on_every_node -o /dev/null -c 'SELECT idempotency_sync_owner()'
+check "the manual's steps give the new owner access" '' "$(PGUSER=heir run -c 'SELECT * FROM verify_idempotency()')"

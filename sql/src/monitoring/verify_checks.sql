@@ -114,18 +114,25 @@ COMMENT ON FUNCTION @extschema@.idempotency_grant_tables() IS
 -- The checks of verify_idempotency() that depend on how the edition is installed. Each branch of the UNION ALL reports
 -- one kind of problem, with a statement that repairs it:
 --
--- 1. A role has a row in idempotency_grant, but lacks an SQL privilege that its access level includes. The CTE held has
---    the privileges that roles have on the extension's objects, and incomplete has the grants for which one is missing.
--- 2. A trigger that announces changed grants or contracts does not always fire.
--- 3. pg_dump would omit a table's rows.
+-- 1. The tables' owner never received an owner's privileges, and it or another role is locked out.
+-- 2. Otherwise, a role has a row in idempotency_grant, but lacks an SQL privilege that its access level includes.
+-- 3. A trigger that announces changed grants or contracts does not always fire.
+-- 4. pg_dump would omit a table's rows.
+--
+-- The CTE held has the privileges that roles have on the extension's objects, and incomplete has the grants for which
+-- one is missing.
 -- The SQL edition has its own version.
 CREATE FUNCTION @extschema@.idempotency_installation_problems()
 RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
 LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-    WITH held AS MATERIALIZED (
-        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+    WITH owner AS (
+        SELECT c.relowner::regrole AS role, r.rolsuper AS is_superuser, c.relnamespace::regnamespace AS schema
+          FROM pg_class AS c JOIN pg_roles AS r ON r.oid = c.relowner
+         WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+    ), held AS MATERIALIZED (
+        SELECT a.grantee, a.is_grantable, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
     ), incomplete AS MATERIALIZED (
         SELECT DISTINCT d.role, d.access
           FROM (SELECT g.role::oid, l.access, l.privilege
@@ -135,24 +142,42 @@ BEGIN ATOMIC
                 EXCEPT
                 SELECT h.grantee, l.access, l.privilege
                   FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
+          JOIN pg_roles AS r ON r.oid = d.role
+         -- The tables' owner needs no access level.
+         WHERE d.role <> (SELECT o.role::oid FROM owner AS o)
+    ), new_owner AS (
+        -- REASSIGN OWNED transfers the tables, but not the grant option. A superuser can do without that option, until
+        -- DROP OWNED removes the privileges that the old owner had granted.
+        SELECT o.role, o.schema,
+               @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass) AS is_on_citus
+          FROM owner AS o
+         WHERE NOT EXISTS (SELECT FROM held AS h WHERE h.grantee = o.role::oid AND h.is_grantable)
+           AND (EXISTS (SELECT FROM incomplete)
+                OR NOT has_function_privilege(o.role::oid, '@extschema@.idempotency_sync_grants()'::regprocedure::oid,
+                                              'EXECUTE WITH GRANT OPTION'))
     )
-    -- Privileges can be missing after a restore without privileges, and after an update of the extension. The tables'
-    -- owner needs none, so the join with pg_class leaves that role out.
+    -- idempotency_sync_owner() would restore access too. But on PostgreSQL 15, the old owner would remain in the
+    -- objects' initial privileges, and later dumps would fail to restore.
+    SELECT 'idempotency_grant',
+           concat(o.role, ' owns the tables, but lacks the privileges of an owner, as after REASSIGN OWNED',
+                  CASE WHEN o.is_on_citus THEN '; follow the manual''s steps for a new owner on Citus' END), NULL,
+           CASE WHEN NOT o.is_on_citus
+                THEN format('SELECT %s.idempotency_set_owner(%L::regrole);', o.schema, o.role) END
+      FROM new_owner AS o
+    UNION ALL
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
     SELECT 'idempotency_grant',
            concat('the role lacks privileges that the grant gives',
                   -- A superuser's plain restore takes over the tables, and leaves the other roles without any
                   -- privilege. idempotency_sync_grants() would then remove this row, but leave the former owner without
                   -- access.
-                  CASE WHEN bool_or(c.relowner IN (SELECT s.oid FROM pg_roles AS s WHERE s.rolsuper)
-                                    AND r.oid NOT IN (SELECT h.grantee FROM held AS h))
+                  CASE WHEN bool_or(o.is_superuser AND g.role NOT IN (SELECT h.grantee FROM held AS h))
                        THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
                             'idempotency_sync_grants()'
                        END),
            count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
-      FROM incomplete AS g
-      JOIN pg_roles AS r ON r.oid = g.role
-      JOIN pg_class AS c ON c.oid = '@extschema@.idempotency_grant'::regclass AND c.relowner <> r.oid
-    HAVING count(*) > 0
+      FROM incomplete AS g, owner AS o
+    HAVING count(*) > 0 AND NOT EXISTS (SELECT FROM new_owner)
     UNION ALL
     -- Without these triggers, open sessions keep their cached grants and contracts. A plain ENABLE TRIGGER is not
     -- enough for changes that arrive by logical replication. In tgenabled, A means ENABLE ALWAYS, and D disabled.
