@@ -274,6 +274,46 @@ def test_restore_without_a_superuser(shop: Shop, start_server: Callable[..., Non
     shop.check()
 
 
+def drop_the_roles(shop: Shop, *roles: str) -> None:
+    """Leaves the server with the dump, but without the database and the roles that it came from."""
+    shop.run(f"dropdb shop; sql -c 'DROP ROLE {', '.join(roles)}'")
+
+
+def check_copy_gives_access_to_a_new_role(shop: Shop) -> None:
+    assert shop.query("postgres", RETRIES) == REPLAYS
+    assert shop.query("postgres", "SELECT retention FROM operation_contract") == "90 days"
+    shop.query("postgres", "SELECT grant_idempotency('new_owner', 'use', '{*}')")
+    assert shop.query("new_owner", RETRIES) == REPLAYS
+    assert shop.query("postgres", "SELECT * FROM verify_idempotency()") == ""
+
+
+@pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
+def test_restore_without_the_roles(shop: Shop, edition: str) -> None:
+    shop.create(edition)
+    drop_the_roles(shop, "shop_owner", "webapp", "jobs")
+    shop.follow("Restore without the roles")
+    check_copy_gives_access_to_a_new_role(shop)
+
+
+@pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
+def test_restore_of_a_plain_text_dump_without_the_roles(shop: Shop, edition: str) -> None:
+    shop.create(edition)
+    shop.run("pg_dump -f shop.sql shop")
+    drop_the_roles(shop, "shop_owner", "webapp", "jobs")
+    output = shop.run("createdb -T template0 restored; psql -X -q -o /dev/null -d restored -f shop.sql")
+    assert all(re.search('role ".*" does not exist', line) for line in output.splitlines() if "ERROR" in line)
+    check_copy_gives_access_to_a_new_role(shop)
+
+
+def test_restore_loses_every_grant_if_one_role_is_missing(shop: Shop) -> None:
+    shop.create(EXTENSION)
+    drop_the_roles(shop, "jobs")
+    output = shop.run("createdb -T template0 restored; pg_restore -d restored --no-owner --no-acl shop.dump || true")
+    [(error, table)] = re.findall(r"If `pg_restore` reports `(.*?)` for the table `(\w+)`", prose("troubleshooting"))
+    assert f'table "{table}": ERROR:  {error.replace("...", "jobs")}' in output
+    assert shop.query("postgres", "SELECT count(*) FROM idempotency_grant") == "0"
+
+
 @pytest.mark.parametrize("edition", [SQL_EDITION, EXTENSION], ids=["sql_edition", "extension"])
 def test_restore_of_a_whole_server(shop: Shop, start_server: Callable[..., None], edition: str) -> None:
     shop.create(edition)
