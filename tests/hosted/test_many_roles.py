@@ -11,6 +11,7 @@ GRANT_ROWS = "pg_stat_get_xact_tuples_returned('idempotency_grant'::regclass)"
 # A test compares a cost at two numbers of roles.
 FEW_ROLES, MORE_ROLES, MANY_ROLES = 10, 40, 100
 ROLES_OF_A_LONG_LIST = 700
+NO_OUTPUT, INSUFFICIENT_PRIVILEGE = "", "42501"
 only_extension = pytest.mark.parametrize("edition", ["extension"], indirect=True)
 
 
@@ -23,9 +24,9 @@ def add_roles(sh, tenant, edition):
         sh.run('sql -U postgres -c "$1"', ";".join(f"CREATE ROLE {role}" for role in roles))
         if edition == "extension":
             rows = ", ".join(f"('{role}', 'use', '{{{role}}}')" for role in roles)
-            assert tenant("-c", f"INSERT INTO idempotency_grant VALUES {rows}") == ""
+            assert tenant("-c", f"INSERT INTO idempotency_grant VALUES {rows}") == NO_OUTPUT
         else:
-            assert tenant("-c", f"GRANT EXECUTE ON FUNCTION idempotency_access_use TO {', '.join(roles)}") == ""
+            assert tenant("-c", f"GRANT EXECUTE ON FUNCTION idempotency_access_use TO {', '.join(roles)}") == NO_OUTPUT
 
     return add
 
@@ -42,13 +43,19 @@ def two_batches(first_total, second_total):
 
 def test_restoring_many_roles(tenant, add_roles):
     problems = "SELECT problem, rows FROM verify_idempotency()"
-    updates = []
-    for first, last in two_batches(FEW_ROLES, MANY_ROLES):
+
+    def updates_to_restore(first, last):
         add_roles(first, last)
-        assert tenant("-c", problems) == f"the role lacks privileges that the grant gives|{last - first + 1}"
-        updates.append(int(tenant("-c", f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_sync_grants()")))
-        assert tenant("-c", problems) == ""
-    assert updates[0] == updates[1] > 0
+        new_roles = last - first + 1
+        assert tenant("-c", problems) == f"the role lacks privileges that the grant gives|{new_roles}"
+        updates = int(tenant("-c", f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_sync_grants()"))
+        assert tenant("-c", problems) == NO_OUTPUT
+        return updates
+
+    updates_for_few_roles = updates_to_restore(1, FEW_ROLES)
+    updates_for_many_roles = updates_to_restore(FEW_ROLES + 1, MANY_ROLES)
+    assert updates_for_few_roles > 0
+    assert updates_for_many_roles == updates_for_few_roles
 
 
 def test_verifying_many_roles(tenant, add_roles):
@@ -57,41 +64,46 @@ def test_verifying_many_roles(tenant, add_roles):
     for first, last in two_batches(ROLES_OF_A_LONG_LIST, all_roles):
         add_roles(first, last)
         for call in "idempotency_sync_grants()", "verify_idempotency()":
-            assert 0 < int(tenant("-c", f"SELECT FROM {call}; SELECT {LIST_BLOCKS}")) < all_roles, call
+            blocks_read = int(tenant("-c", f"SELECT FROM {call}; SELECT {LIST_BLOCKS}"))
+            assert 0 < blocks_read < all_roles, call
 
 
 @only_extension
 def test_setting_the_owner_of_many_roles(superuser, add_roles):
-    updates = []
-    for first, last in two_batches(FEW_ROLES, MORE_ROLES):
+    def updates_to_set_the_owner(first, last):
         add_roles(first, last)
-        assert superuser("SELECT idempotency_sync_grants()") == ""
-        updates.append(int(superuser(f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_set_owner('tenant')")))
-    assert updates[0] == updates[1]
+        assert superuser("SELECT idempotency_sync_grants()") == NO_OUTPUT
+        return int(superuser(f"SELECT {UPDATED_FUNCTIONS} FROM idempotency_set_owner('tenant')"))
+
+    updates_for_few_roles = updates_to_set_the_owner(1, FEW_ROLES)
+    updates_for_more_roles = updates_to_set_the_owner(FEW_ROLES + 1, MORE_ROLES)
+    assert updates_for_more_roles == updates_for_few_roles
 
 
 def accept(role, scope):
     return f"SET ROLE shop_{role}; SELECT FROM accept_message('shop_{scope}', 'm');"
 
 
-def check_each_grant_is_read_once(superuser, add_roles):
+@only_extension
+def test_switching_between_many_roles_reads_each_grant_once(superuser, add_roles):
     # ANALYZE would invalidate the cache.
     superuser("ALTER TABLE idempotency_grant SET (autovacuum_enabled = off)")
     for first, last in two_batches(FEW_ROLES, MORE_ROLES):
         add_roles(first, last)
         superuser("SELECT idempotency_sync_grants()")
-        calls = "".join(accept(n, n) for n in range(1, last + 1))
-        assert superuser(f"{calls * 2} SELECT {GRANT_ROWS}") == str(last)
-
-
-def check_cached_grant_serves_no_other_role(superuser):
-    assert superuser(accept(role=1, scope=1) + accept(role=2, scope=1)) == "42501"
+        roles = range(1, last + 1)
+        call_of_each_role = "".join(accept(role=n, scope=n) for n in roles)
+        grants_read = int(superuser(f"{call_of_each_role * 2} SELECT {GRANT_ROWS}"))
+        assert grants_read == len(roles)
 
 
 @only_extension
-def test_switching_between_many_roles(superuser, add_roles):
-    check_each_grant_is_read_once(superuser, add_roles)
-    check_cached_grant_serves_no_other_role(superuser)
+def test_cached_grant_serves_no_other_role(superuser, add_roles):
+    add_roles(1, 2)
+    superuser("SELECT idempotency_sync_grants()")
+    granted_call, call_of_another_role = accept(role=1, scope=1), accept(role=2, scope=1)
+    assert superuser(granted_call) == NO_OUTPUT
+    assert superuser(granted_call + call_of_another_role) == INSUFFICIENT_PRIVILEGE
 
 
 @only_extension
@@ -103,4 +115,6 @@ def test_revoking_one_of_many_roles(tenant, superuser, add_roles, change):
     before = f"SET search_path = idempotency; {inherited_call} {unrelated_call} SELECT 'accepted'"
     other_session = f'\\! "$PSQL" -Xq -U postgres -c "{change}"'
     output = tenant("-U", "postgres", "-c", "BEGIN", "-c", before, "-c", other_session, "-c", inherited_call)
-    assert output.split() == ["accepted", "42501"]
+    before_the_change, after_the_change = output.split()
+    assert before_the_change == "accepted"
+    assert after_the_change == INSUFFICIENT_PRIVILEGE
