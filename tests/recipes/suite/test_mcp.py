@@ -5,6 +5,7 @@ import socket
 import threading
 import uuid
 from contextlib import asynccontextmanager
+from typing import NamedTuple
 
 import httpx2
 import order_client
@@ -19,6 +20,13 @@ from mcp.server.auth.provider import AccessToken
 from mcp.server.auth.settings import AuthSettings
 from receipt_tool import Receipts
 
+FIRST_ORDER, SECOND_ORDER = 1, 2
+
+
+class Mail(NamedTuple):
+    customer: str
+    order_id: int
+
 
 class Verifier:
     async def verify_token(self, token):
@@ -30,7 +38,7 @@ def receipts():
     """Its mail service records each call in `sent`, and responds when `responding` is set."""
 
     async def mail(customer, order_id):
-        receipts.sent.append((customer, order_id))
+        receipts.sent.append(Mail(customer, order_id))
         await asyncio.to_thread(receipts.responding.wait, PATIENCE)
         return "message-1"
 
@@ -76,7 +84,7 @@ def session(database, receipts):
 
 async def draft(session):
     async with session() as client:
-        return (await client.call_tool("draft_order", {"item": "lamp", "quantity": 1})).content[0].text
+        return text(await client.call_tool("draft_order", {"item": "lamp", "quantity": 1}))
 
 
 async def place(session, draft_id, user="ada"):
@@ -84,10 +92,27 @@ async def place(session, draft_id, user="ada"):
         return await order_client.place_order(client, draft_id, timeout=PATIENCE)
 
 
+async def request_receipt(client):
+    return await client.call_tool("send_receipt", {"order_id": FIRST_ORDER})
+
+
+def text(result):
+    return result.content[0].text
+
+
+def assert_error(result, message):
+    assert result.is_error
+    assert message in text(result)
+
+
+@pytest.fixture
+def draft_id(session):
+    return asyncio.run(draft(session))
+
+
 @pytest.mark.parametrize("at_commit", [False, True])
-def test_client_times_out_and_retries(database, session, at_commit):
+def test_client_times_out_and_retries(database, session, draft_id, at_commit):
     async def scenario():
-        draft_id = await draft(session)
         with paused(database, "orders", at_commit) as resume:
             async with session() as client:
                 with pytest.raises(TimeoutError):
@@ -102,45 +127,80 @@ def test_client_times_out_and_retries(database, session, at_commit):
     assert count(database, "orders") == 1
 
 
-def test_call_to_another_service_outlasts_its_client(database, session, receipts):
+def test_call_to_another_service_outlasts_its_client(session, draft_id, receipts):
     async def scenario():
-        await place(session, await draft(session))
-        async with session("bob") as client:
-            assert (await client.call_tool("send_receipt", {"order_id": 1})).is_error
+        await place(session, draft_id)
         async with session() as client:
-            first = asyncio.create_task(client.call_tool("send_receipt", {"order_id": 1}))
+            first = asyncio.create_task(request_receipt(client))
             await asyncio.to_thread(until, lambda: receipts.sent)
             first.cancel()  # The client tells the server, as it does after a timeout.
             await asyncio.to_thread(until, receipts.canceled.is_set)
-            assert "is being sent" in (await client.call_tool("send_receipt", {"order_id": 1})).content[0].text
+            early_retry = await request_receipt(client)
+            assert "is being sent" in text(early_retry)
             receipts.responding.set()
             await client.call_tool("drain")
-            return await client.call_tool("send_receipt", {"order_id": 1})
+            return await request_receipt(client)
 
-    assert (asyncio.run(scenario()).content[0].text, receipts.sent) == ("message-1", [("ada", 1)])
-
-
-def test_failed_work_then_lost_reply(database, session):
-    draft_id = asyncio.run(draft(session))
-    for fault, orders in (failing(database, "orders"), 0), (lost_commit_reply(), 1):
-        with fault:
-            result = asyncio.run(place(session, draft_id))
-        assert result.is_error and "same draft_id" in result.content[0].text and count(database, "orders") == orders
-    assert asyncio.run(place(session, draft_id)).structured_content["already_placed"]
-    database.execute("DELETE FROM idempotency.idempotency_record")  # As after a purge.
-    assert asyncio.run(place(session, draft_id)).is_error and count(database, "orders") == 1
+    late_retry = asyncio.run(scenario())
+    assert text(late_retry) == "message-1"
+    assert receipts.sent == [Mail(customer="ada", order_id=FIRST_ORDER)]
 
 
-def test_only_a_users_own_drafts_are_keys(database, session):
+def test_receipt_of_another_users_order_is_rejected(session, draft_id, receipts):
     async def scenario():
-        drafts = [await draft(session) for _ in range(2)]
-        for draft_id, user in (drafts[0], "bob"), (drafts[0], "nobody"), (str(uuid.uuid4()), "ada"), ("key-1", "ada"):
-            assert (await place(session, draft_id, user)).is_error
-        # Both sessions send the same JSON-RPC request IDs.
-        return [(await place(session, each)).structured_content for each in [*drafts, drafts[0].upper()]]
+        await place(session, draft_id, user="ada")
+        async with session("bob") as client:
+            return await request_receipt(client)
 
-    assert [(each["order_id"], each["already_placed"]) for each in asyncio.run(scenario())] == [
-        (1, False),
-        (2, False),
-        (1, True),
-    ]
+    assert_error(asyncio.run(scenario()), "no such order")
+    assert receipts.sent == []
+
+
+def test_retry_after_failed_work_places_the_order(database, session, draft_id):
+    with failing(database, "orders"):
+        assert_error(asyncio.run(place(session, draft_id)), "same draft_id")
+    assert count(database, "orders") == 0
+    retry = asyncio.run(place(session, draft_id))
+    assert not retry.structured_content["already_placed"]
+    assert count(database, "orders") == 1
+
+
+def test_retry_after_a_lost_commit_response_is_a_replay(database, session, draft_id):
+    with lost_commit_reply():
+        assert_error(asyncio.run(place(session, draft_id)), "same draft_id")
+    assert count(database, "orders") == 1
+    retry = asyncio.run(place(session, draft_id))
+    assert retry.structured_content["already_placed"]
+    assert count(database, "orders") == 1
+
+
+def test_purged_key_places_no_second_order(database, session, draft_id):
+    asyncio.run(place(session, draft_id))
+    database.execute("DELETE FROM idempotency.idempotency_record")
+    assert_error(asyncio.run(place(session, draft_id)), "no such draft")
+    assert count(database, "orders") == 1
+
+
+def test_only_its_user_can_place_a_draft(session, draft_id):
+    assert_error(asyncio.run(place(session, draft_id, user="bob")), "no such draft")
+    assert_error(asyncio.run(place(session, draft_id, user="nobody")), "names no user")
+    by_its_user = asyncio.run(place(session, draft_id, user="ada"))
+    assert by_its_user.structured_content == {"order_id": FIRST_ORDER, "already_placed": False}
+
+
+@pytest.mark.usefixtures("draft_id")
+def test_invented_key_is_rejected(database, session):
+    assert_error(asyncio.run(place(session, str(uuid.uuid4()))), "no such draft")
+    assert_error(asyncio.run(place(session, "key-1")), "valid UUID")
+    assert count(database, "orders") == 0
+
+
+def test_draft_id_alone_identifies_the_order(session, draft_id):
+    other_draft_id = asyncio.run(draft(session))
+    # All sessions send the same JSON-RPC request IDs.
+    first = asyncio.run(place(session, draft_id))
+    other = asyncio.run(place(session, other_draft_id))
+    retry_in_upper_case = asyncio.run(place(session, draft_id.upper()))
+    assert first.structured_content == {"order_id": FIRST_ORDER, "already_placed": False}
+    assert other.structured_content == {"order_id": SECOND_ORDER, "already_placed": False}
+    assert retry_in_upper_case.structured_content == {"order_id": FIRST_ORDER, "already_placed": True}
