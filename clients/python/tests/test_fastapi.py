@@ -2,7 +2,7 @@
 
 import gzip
 import zlib
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import pytest
 from comparison import Base, Entry, add, compare, engine, events, new_key, reason, rows
@@ -16,6 +16,9 @@ from sqlalchemy.orm import Session
 from test_fastapi_comparison import S, application, closing, in_both_blocks, in_engine_block, on_connection, sender
 
 Closing = Annotated[Any, Depends(closing)]
+CONFIGURATION_ERROR = 500, "configuration"
+INVALID_ARGUMENT = 400, "invalid_argument"
+NOT_ACCEPTABLE = 406, "not_acceptable"
 
 
 @pytest.fixture(autouse=True)
@@ -79,13 +82,15 @@ def test_skipped_permission_check_prevents_a_replay(app, place):
     router.post("/", dependencies=own if place == "router" else [Depends(admin), *own])(create_directly)
     app.include_router(router, dependencies=[Depends(admin)] if place == "router" else [])
     send, key = sender(app), new_key()
-    assert send(key | {"token": "secret"}).status_code == 200
-    assert (send(key).status_code, send(key).content) == (422, send({}).content)
-    assert send(key | {"token": "secret"}).headers["Idempotent-Replayed"] == "true"
+    key_and_token = key | {"token": "secret"}
+    assert send(key_and_token).status_code == 200
+    retry_without_token, without_key_or_token = send(key), send({})
+    assert retry_without_token.status_code == 422
+    assert retry_without_token.content == without_key_or_token.content
+    assert send(key_and_token).headers["Idempotent-Replayed"] == "true"
 
 
-@pytest.mark.parametrize("place", ["parameter", "router", "earlier"])
-def test_second_session(database, place):
+def send_with_a_second_session(place):
     def session(token: Annotated[str, Depends(OAuth2PasswordBearer("token"))]):
         yield from closing()
 
@@ -102,13 +107,21 @@ def test_second_session(database, place):
 
     listed = {"parameter": [idempotent()], "router": [idempotent(), second], "earlier": [second, idempotent()]}
     app.include_router(router, dependencies=listed[place])
-    response = sender(app)(new_key() | {"Authorization": "Bearer ada"})
-    assert (response.status_code, rows(database)) == ((200, ["a"]) if place == "earlier" else (500, []))
+    return sender(app)(new_key() | {"Authorization": "Bearer ada"})
 
 
-@pytest.mark.parametrize("middleware", [None, "task", "buffer"])
-@pytest.mark.parametrize("initialized", [False, True])
-def test_mounted_application(app, database, middleware, initialized):
+def test_second_session_before_the_adapter_works(database):
+    assert send_with_a_second_session("earlier").status_code == 200
+    assert rows(database) == ["a"]
+
+
+@pytest.mark.parametrize("place", ["parameter", "router"])
+def test_second_session_after_the_adapter_fails(database, place):
+    assert send_with_a_second_session(place).status_code == 500
+    assert rows(database) == []
+
+
+def mount(app, middleware, *, initialized):
     def buffer(app):
         async def call(scope, receive, send):
             async def keep(message):
@@ -130,10 +143,24 @@ def test_mounted_application(app, database, middleware, initialized):
         mounted.add_middleware(buffer)
     mounted.post("/", dependencies=[app.state.idempotent()])(create_directly)
     app.mount("", mounted)
-    if initialized or not middleware:
-        compare(database, sender(app), 200, "a")
-    else:
-        assert (reason(sender(app)(new_key())), rows(database)) == ((500, "configuration"), [])
+
+
+@pytest.mark.parametrize("middleware", [None, "task", "buffer"])
+def test_initialized_mounted_application(app, database, middleware):
+    mount(app, middleware, initialized=True)
+    compare(database, sender(app), status=200, expected_rows="a")
+
+
+def test_mounted_application_without_middleware_needs_no_initialization(app, database):
+    mount(app, middleware=None, initialized=False)
+    compare(database, sender(app), status=200, expected_rows="a")
+
+
+@pytest.mark.parametrize("middleware", ["task", "buffer"])
+def test_mounted_application_with_middleware_needs_initialization(app, database, middleware):
+    mount(app, middleware, initialized=False)
+    assert reason(sender(app)(new_key())) == CONFIGURATION_ERROR
+    assert rows(database) == []
 
 
 @pytest.mark.parametrize(("action", "status", "warnings"), [("warn", 200, 1), ("ignore", 200, 0), ("error", 500, 2)])
@@ -144,10 +171,15 @@ def test_unused_transaction(logged, action, status, warnings):
         session.commit()
 
     send = sender(application(handler, unused_transaction=action))
-    assert [send(new_key()).status_code for _ in range(2)] == [status, status]
+    for _ in range(2):
+        assert send(new_key()).status_code == status
     assert len(logged("without using the request's transaction")) == warnings
+
+
+@pytest.mark.parametrize("action", ["warn", "ignore", "error"])
+def test_used_transaction_is_not_reported(logged, action):
     assert sender(application(create, unused_transaction=action))(new_key()).status_code == 200
-    assert len(logged("without using")) == warnings
+    assert not logged("without using")
 
 
 @pytest.mark.parametrize(("end", "raises", "warnings"), [("commit", True, 1), ("commit", False, 1), ("flush", True, 0)])
@@ -173,19 +205,19 @@ def test_kept_write_in_a_function_survives_a_later_violation(database):
         except Exception:
             return Response(status_code=401)
 
-    compare(database, sender(application(handler, keep_committed_writes=True)), 401, "a")
+    compare(database, sender(application(handler, keep_committed_writes=True)), status=401, expected_rows="a")
 
 
 def test_writes_cannot_be_kept_on_the_applications_connection():
     send = sender(application(create, on_connection, keep_committed_writes=True))
-    assert reason(send(new_key())) == (500, "configuration")
+    assert reason(send(new_key())) == CONFIGURATION_ERROR
 
 
 def test_unacceptable_value_is_logged(logged):
     def handler(session: S):
         session.execute(text("SELECT 'x'::integer"))
 
-    assert reason(sender(application(handler))(new_key())) == (400, "invalid_argument")
+    assert reason(sender(application(handler))(new_key())) == INVALID_ARGUMENT
     assert len(logged("cannot accept")) == 1
 
 
@@ -202,64 +234,113 @@ def test_durable_replays(database, session, durable):
     assert rows(database) == ["a"]
 
 
-@pytest.mark.parametrize(
-    ("coding", "body", "accept", "status", "sent"),
-    [
-        ("gzip", gzip.compress(b"text", mtime=0), "br, GZIP;q=0.5", 200, "gzip"),
-        ("gzip", gzip.compress(b"text", mtime=0), "*, gzip;q=0", 200, None),
-        ("deflate", zlib.compress(b"text"), "identity", 200, None),
-        ("gzip", gzip.compress(b"x" * 2000, mtime=0), "identity", 406, None),
-        ("compress", b"text", "gzip", 406, None),
-        ("compress", b"text", "*", 200, "compress"),
-    ],
-    ids=lambda value: "" if isinstance(value, bytes) else None,
-)
-def test_encoded_replay(coding, body, accept, status, sent):
-    app = application(lambda: Response(body, headers={"Content-Encoding": coding}), max_response_bytes=1000)
-    send, key = sender(app), new_key()
+class Stored(NamedTuple):
+    coding: str
+    body: bytes
+
+
+MAX_RESPONSE_BYTES = 1000
+GZIP = Stored("gzip", gzip.compress(b"text", mtime=0))
+DEFLATE = Stored("deflate", zlib.compress(b"text"))
+UNKNOWN_CODING = Stored("compress", b"text")
+TOO_LARGE_TO_DECODE = Stored("gzip", gzip.compress(b"x" * 2 * MAX_RESPONSE_BYTES, mtime=0))
+
+
+def replay(stored, accepted):
+    def handler():
+        return Response(stored.body, headers={"Content-Encoding": stored.coding})
+
+    send, key = sender(application(handler, max_response_bytes=MAX_RESPONSE_BYTES)), new_key()
     send(key)
-    retry = send(key | {"Accept-Encoding": accept})
-    assert (retry.status_code, retry.headers.get("Content-Encoding")) == (status, sent)
-    assert retry.content == b"text" or reason(retry) == (406, "not_acceptable")
+    return send(key | {"Accept-Encoding": accepted})
+
+
+@pytest.mark.parametrize(("stored", "accepted"), [(GZIP, "br, GZIP;q=0.5"), (UNKNOWN_CODING, "*")])
+def test_replay_keeps_an_accepted_coding(stored, accepted):
+    retry = replay(stored, accepted)
+    assert retry.status_code == 200
+    assert retry.headers["Content-Encoding"] == stored.coding
+    assert retry.content == b"text"
+
+
+@pytest.mark.parametrize(("stored", "accepted"), [(GZIP, "*, gzip;q=0"), (DEFLATE, "identity")])
+def test_replay_decodes_a_coding_that_is_not_accepted(stored, accepted):
+    retry = replay(stored, accepted)
+    assert retry.status_code == 200
+    assert "Content-Encoding" not in retry.headers
+    assert retry.content == b"text"
+
+
+@pytest.mark.parametrize(("stored", "accepted"), [(TOO_LARGE_TO_DECODE, "identity"), (UNKNOWN_CODING, "gzip")])
+def test_replay_that_cannot_be_decoded_is_not_acceptable(stored, accepted):
+    retry = replay(stored, accepted)
+    assert reason(retry) == NOT_ACCEPTABLE
+    assert "Content-Encoding" not in retry.headers
 
 
 def test_replay_is_not_an_error(exporter):
     app, key = application(create), new_key()
     app.add_exception_handler(HTTPException, lambda *_: pytest.fail("a replay must not reach this handler"))
-    assert [sender(app)(key).status_code for _ in range(2)] == [200, 200]
+    first, retry = (sender(app)(key) for _ in range(2))
+    assert first.status_code == retry.status_code == 200
     spans = exporter.get_finished_spans()
-    assert sum(span.name == "fastapi.dependencies" for span in spans) == 2
+    traced_requests = sum(span.name == "fastapi.dependencies" for span in spans)
+    assert traced_requests == 2
     assert [span.name for span in spans if not span.status.is_ok] == []
 
 
-@pytest.mark.parametrize("options", [{}, {"required": True}, {"scope_setting": "app.owner"}])
-def test_anonymous_caller(options):
+def send_twice_anonymously(**options):
     def handler():
         events.append("ran")
         raise HTTPException(401)
 
     send, key = sender(application(handler, scope=lambda: UNPROTECTED, **options)), new_key()
-    assert [send(key).status_code for _ in range(2)] == [500 if options else 401] * 2
-    assert len(events) == (0 if options else 2)
+    return send(key), send(key)
 
 
-@pytest.mark.parametrize(("required", "status"), [(True, 500), (False, 200)])
-def test_other_database(required, status):
+def test_anonymous_caller_reaches_the_handler_each_time():
+    first, retry = send_twice_anonymously()
+    assert first.status_code == retry.status_code == 401
+    assert events == ["ran", "ran"]
+
+
+@pytest.mark.parametrize("options", [{"required": True}, {"scope_setting": "app.owner"}])
+def test_anonymous_caller_fails_if_an_option_needs_a_scope(options):
+    first, retry = send_twice_anonymously(**options)
+    assert first.status_code == retry.status_code == 500
+    assert events == []
+
+
+@pytest.mark.parametrize(("required", "status_with_a_key"), [(True, 500), (False, 200)])
+def test_other_database(required, status_with_a_key):
     sqlite = create_engine("sqlite://", poolclass=StaticPool, connect_args={"check_same_thread": False})
     Base.metadata.create_all(sqlite)
     send = sender(application(create, lambda: Session(sqlite), require_postgresql=required))
-    assert (send({}).status_code, send(new_key()).status_code) == (200, status)
+    assert send({}).status_code == 200
+    assert send(new_key()).status_code == status_with_a_key
 
 
-def test_openapi(app):
-    for required in (False, True):
-        app.post(f"/{required}", dependencies=[app.state.idempotent(required=required)])(create_directly)
-    app.get("/True", dependencies=[app.state.idempotent(required=True)])(lambda: None)
+@pytest.fixture
+def paths(app):
+    """The OpenAPI paths of an application with three routes, after it has both served and returned its document."""
+    app.post("/optional", dependencies=[app.state.idempotent(required=False)])(create_directly)
+    app.post("/required", dependencies=[app.state.idempotent(required=True)])(create_directly)
+    app.get("/required", dependencies=[app.state.idempotent(required=True)])(lambda: None)
     assert TestClient(app).get("/openapi.json").json() == app.openapi()
-    paths = app.openapi()["paths"]
-    for required in (False, True):
-        operation = paths[f"/{required}"]["post"]
-        assert [(each["name"], each["required"]) for each in operation["parameters"]] == [("idempotency-key", required)]
-        assert list(operation["responses"]["409"]["content"]) == ["application/problem+json"]
-        assert list(operation["responses"]["422"]["content"]) == ["application/json", "application/problem+json"]
-    assert not paths["/True"]["get"]["parameters"][0]["required"] and "409" not in paths["/True"]["get"]["responses"]
+    return app.openapi()["paths"]
+
+
+@pytest.mark.parametrize(("path", "required"), [("/optional", False), ("/required", True)])
+def test_openapi_describes_the_key_and_errors_of_a_write(paths, path, required):
+    operation = paths[path]["post"]
+    [header] = operation["parameters"]
+    assert header["name"] == "idempotency-key"
+    assert header["required"] == required
+    assert list(operation["responses"]["409"]["content"]) == ["application/problem+json"]
+    assert list(operation["responses"]["422"]["content"]) == ["application/json", "application/problem+json"]
+
+
+def test_openapi_requires_no_key_for_a_read(paths):
+    operation = paths["/required"]["get"]
+    assert not operation["parameters"][0]["required"]
+    assert "409" not in operation["responses"]

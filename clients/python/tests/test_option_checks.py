@@ -4,7 +4,8 @@ import asyncio
 import gzip
 import inspect
 import math
-from dataclasses import fields
+import uuid
+from dataclasses import dataclass, fields
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -22,18 +23,26 @@ from pg_idempotency.django import idempotent
 from sqlalchemy.ext.asyncio import create_async_engine
 
 
-class Works(NamedTuple):
+@dataclass
+class Works:
     plain: Any
 
 
-class Warns(NamedTuple):
+@dataclass
+class Warns:
     plain: Any
+
+
+class Row(NamedTuple):
+    misspelled: str
+    cases: list
 
 
 FAILS = "fails"
-URL = "postgresql://shop:hunter2@localhost/shop"
+PASSWORD = "hunter2"
+URL = f"postgresql://shop:{PASSWORD}@localhost/shop"
 MINUTE = timedelta(minutes=1)
-ATTEMPTS = "WHERE scope = 't' AND operation = 'options:v1'"
+EXPIRED = "WHERE scope = 'expired' AND operation = 'options:v1'"
 
 
 async def coroutine(_):
@@ -41,13 +50,14 @@ async def coroutine(_):
 
 
 def row(misspelled, string, none, out_of_range, *others):
-    """`none` is the result for None. The other cases are pairs of a value and its result."""
-    return misspelled, [string, (None, none), out_of_range, *others]
+    """Each case is a pair of a value and its result."""
+    return Row(misspelled, [string, none, out_of_range, *others])
 
 
-def flag(misspelled, false_as_string):
+def flag(misspelled, *, truthy):
+    """`truthy` is the result for "false" and for 2."""
     others = ("true", Warns(True)), ("", Warns(False)), (0, Works(False)), (True, Works(True))
-    return row(misspelled, ("false", false_as_string), Warns(False), (2, false_as_string), *others)
+    return row(misspelled, ("false", truthy), (None, Warns(False)), (2, truthy), *others)
 
 
 def time(misspelled, none, out_of_range, *others):
@@ -57,20 +67,20 @@ def time(misspelled, none, out_of_range, *others):
 
 def size(misspelled):
     others = (1e6, Works(10**6)), (math.inf, Works(math.inf)), (MINUTE, FAILS)
-    return row(misspelled, ("1mb", FAILS), FAILS, (-1, FAILS), *others)
+    return row(misspelled, ("1mb", FAILS), (None, FAILS), (-1, FAILS), *others)
 
 
 def callback(misspelled, *others):
-    return row(misspelled, ("app.hook", FAILS), Works(None), (1, FAILS), (id, Works(id)), *others)
+    return row(misspelled, ("app.hook", FAILS), (None, Works(None)), (1, FAILS), (id, Works(id)), *others)
 
 
-SCHEMA = row("shema", ("keys", Works("keys")), FAILS, ("", FAILS), ("a\0", FAILS))
+SCHEMA = row("shema", ("keys", Works("keys")), (None, FAILS), ("", FAILS), ("a\0", FAILS))
 ROUTE = {
-    "mode": row("mod", ("attempt", Works("attempt")), Works(None), ("once", FAILS), ([], FAILS)),
+    "mode": row("mod", ("attempt", Works("attempt")), (None, Works(None)), ("once", FAILS), ([], FAILS)),
     "key_header": row(
         "keyHeader",
         ("X-Key", Works("X-Key")),
-        FAILS,
+        (None, FAILS),
         ("a b", FAILS),
         ("HTTP_IDEMPOTENCY_KEY", FAILS),
         ("X_Key", Warns("X_Key")),
@@ -78,42 +88,49 @@ ROUTE = {
     "key_from": callback("keyFrom", (coroutine, Works(coroutine))),
     "is_failure": callback("isFailure", (coroutine, FAILS)),
     "on_outcome": callback("onOutcome", (coroutine, FAILS)),
-    "store_body": flag("storeBody", FAILS),
-    "fingerprint_secret": row("fingerprintSecret", ("s", Works("s")), FAILS, (b"", FAILS), ([URL], FAILS)),
-    "operation": row("operations", ("a:v1", Works("a:v1")), FAILS, ("a" * 253 + ":v1", FAILS), (URL, FAILS)),
-    "required": flag("require", Warns(True)),
-    "wait_timeout": time("waitTimeoutMs", Works(None), (-1, Warns(0)), (0, Works(0)), (math.inf, Works(10**9))),
-    "rollback_client_errors": flag("rollback_client_error", FAILS),
+    "store_body": flag("storeBody", truthy=FAILS),
+    "fingerprint_secret": row("fingerprintSecret", ("s", Works("s")), (None, FAILS), (b"", FAILS), ([URL], FAILS)),
+    "operation": row("operations", ("a:v1", Works("a:v1")), (None, FAILS), ("a" * 253 + ":v1", FAILS), (URL, FAILS)),
+    "required": flag("require", truthy=Warns(True)),
+    "wait_timeout": time("waitTimeoutMs", (None, Works(None)), (-1, Warns(0)), (0, Works(0)), (math.inf, Works(10**9))),
+    "rollback_client_errors": flag("rollback_client_error", truthy=FAILS),
     "max_request_bytes": size("max_request_size"),
     "max_response_bytes": size("maxResponseBytes"),
-    "response_timeout": time("responseTimeoutMs", FAILS, (0, FAILS), (math.inf, Works(math.inf))),
+    "response_timeout": time("responseTimeoutMs", (None, FAILS), (0, FAILS), (math.inf, Works(math.inf))),
     "schema": SCHEMA,
     "scope_setting": row(
-        "scopeSetting", ("a.b", Works("a.b")), Works(None), ("tenant", Warns("tenant")), ("", Warns(None)), (1, FAILS)
+        "scopeSetting",
+        ("a.b", Works("a.b")),
+        (None, Works(None)),
+        ("tenant", Warns("tenant")),
+        ("", Warns(None)),
+        (1, FAILS),
     ),
-    "keep_committed_writes": flag("keep_commited_writes", Warns(True)),
-    "unused_transaction": row("unusedTransaction", ("error", Works("error")), FAILS, ("raise", FAILS)),
-    "durable_replays": flag("durable_replay", Warns(True)),
+    "keep_committed_writes": flag("keep_commited_writes", truthy=Warns(True)),
+    "unused_transaction": row("unusedTransaction", ("error", Works("error")), (None, FAILS), ("raise", FAILS)),
+    "durable_replays": flag("durable_replay", truthy=Warns(True)),
     "require_postgresql": row(
-        "require_postgres", ("false", Warns(True)), Warns(True), (2, Warns(True)), (False, Works(False))
+        "require_postgres", ("false", Warns(True)), (None, Warns(True)), (2, Warns(True)), (False, Works(False))
     ),
-    "lease": time("leaseMs", FAILS, (timedelta(days=31), FAILS), (0, FAILS)),
-    "attempt_timeout": time("attemptTimeoutMs", FAILS, (math.inf, FAILS), (0, FAILS)),
-    "attempt_pool": row("attemptPool", (URL, FAILS), Works(None), (4, FAILS), (engine, Works(engine))),
+    "lease": time("leaseMs", (None, FAILS), (timedelta(days=31), FAILS), (0, FAILS)),
+    "attempt_timeout": time("attemptTimeoutMs", (None, FAILS), (math.inf, FAILS), (0, FAILS)),
+    "attempt_pool": row("attemptPool", (URL, FAILS), (None, Works(None)), (4, FAILS), (engine, Works(engine))),
 }
 CORE = {
     "schema": SCHEMA,
     "commit": row(
-        "comit", ("false", FAILS), Works(None), (0, Warns(None)), ("true", Warns(True)), (False, Works(False))
+        "comit", ("false", FAILS), (None, Works(None)), (0, Warns(None)), ("true", Warns(True)), (False, Works(False))
     ),
-    "wait_timeout": time("timeout", Works(None), (-1, FAILS), (math.inf, Works(10**9))),
-    "lease": time("lease_ms", FAILS, (timedelta(days=31), FAILS), (0, FAILS)),
+    "wait_timeout": time("timeout", (None, Works(None)), (-1, FAILS), (math.inf, Works(10**9))),
+    "lease": time("lease_ms", (None, FAILS), (timedelta(days=31), FAILS), (0, FAILS)),
     "record": callback("recorder", (False, Warns(None))),
-    "older_than": time("olderThan", FAILS, (-1, FAILS), (0, Works(0))),
-    "attempt_timeout": time("attemptTimeout", FAILS, (0, FAILS)),
-    "batch_size": row("batchSize", ("10", FAILS), FAILS, (0, FAILS), (2**31, FAILS), (1.5, FAILS), (9, Works(9))),
-    "time_limit": row("timelimit", ("60", Warns(None)), Works(None), (-1, Warns(0)), (MINUTE, Works(60))),
-    "retention": row("retension", ("30", FAILS), Works(None), (30, FAILS), (MINUTE, Works(MINUTE))),
+    "older_than": time("olderThan", (None, FAILS), (-1, FAILS), (0, Works(0))),
+    "attempt_timeout": time("attemptTimeout", (None, FAILS), (0, FAILS)),
+    "batch_size": row(
+        "batchSize", ("10", FAILS), (None, FAILS), (0, FAILS), (2**31, FAILS), (1.5, FAILS), (9, Works(9))
+    ),
+    "time_limit": row("timelimit", ("60", Warns(None)), (None, Works(None)), (-1, Warns(0)), (MINUTE, Works(60))),
+    "retention": row("retension", ("30", FAILS), (None, Works(None)), (30, FAILS), (MINUTE, Works(MINUTE))),
 }
 FUNCTIONS = [
     *(getattr(module, name) for module in (package, aio) for name in aio.__all__),
@@ -151,65 +168,89 @@ def outcome(logged, caplog):
         try:
             plain = read(*arguments)
         except errors as error:
-            assert str(error).startswith(f"{name} must be ") and "hunter2" not in repr(error)
+            assert str(error).startswith(f"{name} must be ")
+            assert PASSWORD not in repr(error)
             return FAILS
-        assert not logged("hunter2")
+        assert not logged(PASSWORD)
         return (Warns if logged(f"{name} must be ") else Works)(plain)
 
     return classify
 
 
-def test_every_option_has_a_row():
-    assert (
-        set(ROUTE) == set(package.Options.__annotations__) == {each.name for each in fields(Route)} - {"exempt_error"}
-    )
+def test_every_route_option_has_a_row():
+    assert set(ROUTE) == set(package.Options.__annotations__)
+    assert set(ROUTE) == {each.name for each in fields(Route)} - {"exempt_error"}
     assert set(ROUTE) == set(option_checks.ROUTE)
-    assert set(CORE) == {name for function in FUNCTIONS for name in options_of(function)} == set(option_forms.CORE)
+
+
+def test_every_core_option_has_a_row():
+    assert set(CORE) == {name for function in FUNCTIONS for name in options_of(function)}
+    assert set(CORE) == set(option_forms.CORE)
+
+
+def test_every_public_function_is_listed():
     public = (getattr(package, name) for name in package.__all__)
     assert set(filter(inspect.isfunction, public)) <= set(FUNCTIONS)
 
 
 @pytest.mark.parametrize("name", ROUTE)
-def test_route_option(name, outcome):
-    misspelled, cases = ROUTE[name]
+def test_misspelled_route_option(name):
+    misspelled = ROUTE[name].misspelled
     for check in declared, option_checks.check_options:
         with pytest.raises(ConfigurationError, match=f"^{misspelled} is not an option.* closest name is {name}\\."):
             check({misspelled: 1})
+
+
+@pytest.mark.parametrize("name", ROUTE)
+def test_route_option(name, outcome):
     mode = "attempt" if name in ("lease", "attempt_timeout", "attempt_pool") else "transaction"
-    for value, expected in cases:
+    for value, expected in ROUTE[name].cases:
         options = {"mode": mode, name: value}
-        found = outcome(name, ConfigurationError, lambda given: getattr(declared(given), name), options)
-        assert (type(found), found) == (type(expected), expected), value
+        on_a_route = outcome(name, ConfigurationError, lambda given: getattr(declared(given), name), options)
+        assert on_a_route == expected, value
         as_default = outcome(name, ConfigurationError, option_checks.check_options, options)
         assert type(as_default) is type(expected), value
 
 
 @pytest.mark.parametrize("name", CORE)
 def test_core_option(name, outcome):
-    for value, expected in CORE[name][1]:
-        found = outcome(name, (TypeError, InvalidArgumentError), option_forms.checked, name, value)
-        assert (type(found), found) == (type(expected), expected), value
+    for value, expected in CORE[name].cases:
+        assert outcome(name, (TypeError, InvalidArgumentError), option_forms.checked, name, value) == expected, value
 
 
-@pytest.mark.parametrize("function", FUNCTIONS, ids=lambda function: f"{function.__module__}.{function.__name__}")
+def full_name(function):
+    return f"{function.__module__}.{function.__name__}"
+
+
+# To configure_operation, an unknown name is a setting, which the database rejects.
+WITH_FIXED_NAMES = [each for each in FUNCTIONS if each.__name__ != "configure_operation" and options_of(each)]
+
+
+@pytest.mark.parametrize("function", WITH_FIXED_NAMES, ids=full_name)
+def test_misspelled_core_option(function):
+    for name in options_of(function):
+        misspelled = CORE[name].misspelled
+        with pytest.raises(TypeError, match=misspelled):
+            call(function, connection=None, **{misspelled: 1})
+
+
+@pytest.mark.parametrize("function", FUNCTIONS, ids=full_name)
 def test_core_function_checks_before_it_uses_the_connection(function, logged):
     for name, parameter in options_of(function).items():
-        misspelled, cases = CORE[name]
-        if function.__name__ != "configure_operation":  # There it is a setting, which the database rejects.
-            with pytest.raises(TypeError, match=misspelled):
-                call(function, None, **{misspelled: 1})
-        for value, expected in cases:
+        about_the_option, about_the_connection = f"{name} must be ", "expected a"
+        for value, expected in CORE[name].cases:
             with pytest.raises((TypeError, InvalidArgumentError)) as raised:
-                call(function, None, **{parameter: value})
-            assert str(raised.value).startswith(f"{name} must be " if expected == FAILS else "expected a"), value
-            assert not isinstance(expected, Warns) or logged(f"{name} must be ")
+                call(function, connection=None, **{parameter: value})
+            assert str(raised.value).startswith(about_the_option if expected == FAILS else about_the_connection), value
+            if isinstance(expected, Warns):
+                assert logged(about_the_option), value
 
 
-def test_core_errors_keep_their_classes(database):
+@pytest.mark.parametrize(("value", "error"), [("5", TypeError), (-1, InvalidArgumentError)])
+def test_core_errors_keep_their_classes(database, value, error):
     """A wrong type must not become the 400 of InvalidArgumentError in `map_errors`."""
-    for value, error in ("5", TypeError), (-1, InvalidArgumentError):
-        with pytest.raises(error):
-            call(package.once, database, wait_timeout=value)
+    with pytest.raises(error):
+        call(package.once, database, wait_timeout=value)
 
 
 @pytest.mark.parametrize("name", ["retention", "tombstone_retention", "retry_window", "lease", "repeatable_for"])
@@ -222,7 +263,9 @@ def test_interval_setting_needs_a_unit(database, name):
 def test_interval_setting_with_a_unit(database):
     package.configure_operation(database, "unit:v1", retention="30 days", lease="00:02:00")
     query = "SELECT retention, lease FROM idempotency.operation_contract WHERE operation = 'unit:v1'"
-    assert database.execute(query).fetchone() == (timedelta(days=30), 2 * MINUTE)
+    retention, lease = database.execute(query).fetchone()
+    assert retention == timedelta(days=30)
+    assert lease == 2 * MINUTE
 
 
 @pytest.mark.parametrize(
@@ -231,7 +274,8 @@ def test_interval_setting_with_a_unit(database):
 def test_option_of_the_other_mode_only_warns(logged, mode, name, value):
     option_checks.check_options({name: value})
     assert getattr(declared({"mode": mode, name: value}), name) == getattr(Route(), name)
-    assert logged(f"{mode} mode ignores it")[0].startswith(name) and not logged("hunter2")
+    assert logged(f"{mode} mode ignores it")[0].startswith(name)
+    assert not logged(PASSWORD)
 
 
 @pytest.mark.parametrize(
@@ -240,13 +284,17 @@ def test_option_of_the_other_mode_only_warns(logged, mode, name, value):
 def test_other_names(name, advice):
     with pytest.raises(ConfigurationError, match=f"^{name} is not an option of a route; .*{advice}") as raised:
         declared({name: URL})
-    assert "hunter2" not in str(raised.value)
+    assert PASSWORD not in str(raised.value)
 
 
 @pytest.mark.parametrize(("name", "value"), [("scope", "user"), ("scope", None), ("session", URL), ("using", None)])
-def test_adapter_argument(outcome, name, value):
-    option_checks.check_arguments(scope=id, session=None, using="default")
+def test_invalid_adapter_argument(outcome, name, value):
     assert outcome(name, ConfigurationError, lambda: option_checks.check_arguments(**{name: value})) == FAILS
+
+
+@pytest.mark.parametrize(("name", "value"), [("scope", id), ("session", None), ("using", "default")])
+def test_valid_adapter_argument(outcome, name, value):
+    assert isinstance(outcome(name, ConfigurationError, lambda: option_checks.check_arguments(**{name: value})), Works)
 
 
 def test_asynchronous_pool_needs_fastapi():
@@ -255,50 +303,84 @@ def test_asynchronous_pool_needs_fastapi():
 
 
 @pytest.mark.parametrize("mode", ["transaction", "attempt"])
-def test_adapter(case, framework, mode):
+def test_adapter_checks_its_options(case, framework, mode):
     with pytest.raises(ConfigurationError, match="store_body"):
         case.serve(framework, mode=mode, store_body="false")
+
+
+@pytest.mark.parametrize("mode", ["transaction", "attempt"])
+def test_adapter_takes_a_timedelta(case, framework, mode):
     times = dict.fromkeys(["wait_timeout", "response_timeout", "lease", "attempt_timeout"], MINUTE)
     send = case.serve(framework, mode=mode, **times)
-    assert [(each.status, each.replayed) for each in (send(), send())] == [(201, False), (201, True)]
+    first, retry = send(), send()
+    assert first.status == retry.status == 201
+    assert not first.replayed
+    assert retry.replayed
 
 
 def test_unlimited_values(case):
     case.respond = lambda _: (201, {"Content-Encoding": "gzip"}, gzip.compress(b"body"))
     limits = dict.fromkeys(["wait_timeout", "response_timeout", "max_request_bytes", "max_response_bytes"], math.inf)
     send = case.serve("flask", mode="transaction", **limits)
-    assert (send().status, send().body) == (201, b"body")
+    first, retry = send(), send()
+    assert first.status == 201
+    assert retry.body == b"body"
 
 
-@pytest.mark.parametrize("module", [package, aio], ids=["sync", "aio"])
-def test_core_functions_take_a_timedelta(database, module):
-    async def one(_):
-        return 1
+class Core:
+    """Calls the synchronous or the asynchronous core functions. The callback `fn` returns RESPONSE."""
 
-    async def run(name, *arguments, **options):
-        if module is package:
-            return getattr(package, name)(database, *arguments, **options)
-        async with await psycopg.AsyncConnection.connect() as connection:
-            return await getattr(aio, name)(connection, *arguments, **options)
+    RESPONSE = 1
 
-    async def check():
-        fn, key = one if module is aio else lambda _: 1, module.__name__
-        assert (await run("once", "s", "options:v1", key, {}, fn, wait_timeout=MINUTE)).response == 1
-        assert await run("consume", "options", key, None, fn, wait_timeout=MINUTE)
-        assert (await run("attempt", "t", "options:v1", key, {}, fn, lease=MINUTE, wait_timeout=MINUTE)).response == 1
-        database.execute(f"UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' {ATTEMPTS}")
-        await run("set_retention", "options:v1", timedelta(days=1))
-        # Each run ends after one batch. The four tables take turns, and one that resumes midway needs two batches.
-        assert sum([await run("purge", batch_size=1, time_limit=timedelta(0)) for _ in range(8)]) == 1
+    def __init__(self, database, module):
+        self.database, self.module, self.key = database, module, uuid.uuid4().hex
 
-    asyncio.run(check())
+    def fn(self, _):
+        return asyncio.sleep(0, self.RESPONSE) if self.module is aio else self.RESPONSE
+
+    def run(self, name, *arguments, **options):
+        async def run_asynchronously():
+            async with await psycopg.AsyncConnection.connect() as connection:
+                return await getattr(aio, name)(connection, *arguments, **options)
+
+        if self.module is aio:
+            return asyncio.run(run_asynchronously())
+        return getattr(package, name)(self.database, *arguments, **options)
+
+
+@pytest.fixture(params=[package, aio], ids=["sync", "aio"])
+def core(request, database):
+    return Core(database, request.param)
+
+
+def test_once_takes_a_timedelta(core):
+    assert core.run("once", "s", "options:v1", core.key, {}, core.fn, wait_timeout=MINUTE).response == Core.RESPONSE
+
+
+def test_consume_takes_a_timedelta(core):
+    assert core.run("consume", "options", core.key, None, core.fn, wait_timeout=MINUTE)
+
+
+def test_attempt_takes_a_timedelta(core):
+    result = core.run("attempt", "s", "options:v1", core.key, {}, core.fn, lease=MINUTE, wait_timeout=MINUTE)
+    assert result.response == Core.RESPONSE
+
+
+def test_retention_and_purge_take_a_timedelta(core, database):
+    for scope in "recent", "expired":
+        package.attempt(database, scope, "options:v1", core.key, {}, lambda _: None)
+    database.execute(f"UPDATE idempotency.idempotency_record SET completed_at = '2001-01-01' {EXPIRED}")
+    core.run("set_retention", "options:v1", timedelta(days=1))
+    # Each run ends after one batch. The four tables take turns, and one that resumes midway needs two batches.
+    purged = sum(core.run("purge", batch_size=1, time_limit=timedelta(0)) for _ in range(8))
+    assert purged == 1
 
 
 def test_recovery_takes_a_timedelta(database):
+    def recover(older_than):
+        return http.recover_attempts(database, "lost:v1", lambda _: http.RUN_AGAIN, older_than, timedelta(days=1))
+
     with pytest.raises(ZeroDivisionError):
         package.attempt(database, "s", "lost:v1", "k", {}, lambda _: 1 / 0)
-    counts = [
-        http.recover_attempts(database, "lost:v1", lambda _: http.RUN_AGAIN, older_than, timedelta(days=1))
-        for older_than in (timedelta(days=1), timedelta(0))
-    ]
-    assert counts == [http.RecoveryCounts(too_recent=1), http.RecoveryCounts(not_yet=1)]
+    assert recover(older_than=timedelta(days=1)) == http.RecoveryCounts(too_recent=1)
+    assert recover(older_than=timedelta(0)) == http.RecoveryCounts(not_yet=1)

@@ -4,7 +4,7 @@ import re
 import uuid
 from dataclasses import dataclass
 from functools import wraps
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import flask
 import pg_idempotency.fastapi
@@ -23,10 +23,28 @@ from test_fastapi_comparison import closing, committing, in_block
 
 MODES = ["transaction", "attempt"]
 WRITES = ["POST", "PUT", "PATCH", "DELETE"]
-CONFLICT = 500, "configuration"
+CONFIGURATION_ERROR = 500, "configuration"
 NESTED = "runs inside another adapter"
 UNCOVERED = "ignore idempotency keys"
 modes = pytest.mark.parametrize("mode", MODES)
+
+
+class Statuses(NamedTuple):
+    """The statuses of a request and of its retry, and whether the retry was a replay."""
+
+    first: int
+    retry: int
+    replayed: bool
+
+
+def not_replayed(status):
+    return Statuses(first=status, retry=status, replayed=False)
+
+
+REPLAYED = Statuses(first=200, retry=200, replayed=True)
+RAN_TWICE = not_replayed(200)
+KEY_MISSING = not_replayed(400)
+FORBIDDEN = not_replayed(403)
 
 
 class Shop:
@@ -62,12 +80,11 @@ class Shop:
         return wrapper
 
     def twice(self, method="POST", path="/", headers=None):
-        """Returns the status of a request and of its retry, and whether that was a replay."""
         headers = new_key() if headers is None else headers
         first, second = (self.send(method, path, headers) for _ in range(2))
         replayed = "Idempotent-Replayed" in second.headers
         assert not replayed or second.status_code == 410 or first.text == second.text
-        return first.status_code, second.status_code, replayed
+        return Statuses(first.status_code, second.status_code, replayed)
 
     def operations(self):
         query = "SELECT operation FROM idempotency.idempotency_record WHERE scope = %s"
@@ -158,34 +175,69 @@ def shop(request, database):
 
 
 @modes
-def test_writes_replay_and_other_requests_are_left_alone(shop, mode, logged):
+def test_writes_replay(shop, mode, logged):
     shop.serve({"mode": mode, "required": True})
-    for headers in {}, new_key():
-        assert shop.twice("GET", "/", headers) == shop.twice("POST", "/free", headers) == (200, 200, False)
-        assert shop.twice("POST", "/missing", headers) == (404, 404, False)
-        assert shop.twice("TRACE", "/", headers) == (405, 405, False)
-    assert (shop.scopes, shop.runs, shop.operations()) == (0, 8, [])
-    assert [shop.twice(method) for method in WRITES] == [(200, 200, True)] * 4
-    assert (shop.twice(headers={}), len(rows(shop.database)), logged("")) == ((400, 400, False), 12, [])
+    for method in WRITES:
+        assert shop.twice(method) == REPLAYED, method
+    assert len(rows(shop.database)) == len(WRITES)
+    assert not logged("")
 
 
 @modes
-def test_replay_to_a_caller_whose_access_was_revoked(shop, mode):
+def test_write_without_a_required_key_is_rejected(shop, mode, logged):
+    shop.serve({"mode": mode, "required": True})
+    assert shop.twice(headers={}) == KEY_MISSING
+    assert rows(shop.database) == []
+    assert not logged("")
+
+
+@modes
+@pytest.mark.parametrize("has_key", [False, True])
+def test_other_requests_are_left_alone(shop, mode, has_key, logged):
+    shop.serve({"mode": mode, "required": True})
+    headers = new_key() if has_key else {}
+    assert shop.twice("GET", "/", headers) == RAN_TWICE
+    assert shop.twice("POST", "/free", headers) == RAN_TWICE
+    assert shop.twice("POST", "/missing", headers) == not_replayed(404)
+    assert shop.twice("TRACE", "/", headers) == not_replayed(405)
+    assert shop.runs == len(rows(shop.database)) == 4
+    assert shop.scopes == 0
+    assert shop.operations() == []
+    assert not logged("")
+
+
+@modes
+def test_no_replay_while_access_is_revoked(shop, mode):
     shop.serve({"mode": mode})
     assert shop.send("POST", "/", key := new_key()).status_code == 200
     for check in shop.checks:
         shop.revoked = check
-        assert shop.twice(headers=key) == (403, 403, False), check
+        assert shop.twice(headers=key) == FORBIDDEN, check
+    shop.revoked = None
+    assert shop.twice(headers=key) == REPLAYED
+    assert shop.runs == 1
+
+
+@modes
+def test_replay_skips_a_check_in_the_views_decorator(shop, mode):
+    shop.serve({"mode": mode})
+    assert shop.send("POST", "/", key := new_key()).status_code == 200
     shop.revoked = "decorator"
-    assert (shop.twice(headers=key), shop.twice()[0], shop.runs) == ((200, 200, True), 403, 1)
+    assert shop.twice(headers=key) == REPLAYED
+    assert shop.twice(headers=new_key()).first == 403
+    assert shop.runs == 1
 
 
 @modes
 @pytest.mark.parametrize("inner", MODES)
 def test_exempt_route_has_its_own_adapter(shop, mode, inner, logged):
     shop.serve({"mode": mode}, {"mode": inner, "operation": "mail:v1", "store_body": False})
-    assert shop.twice(path="/free")[:2] == (200, 410)
-    assert (shop.runs, shop.operations(), logged(NESTED)) == (1, ["mail:v1"], [])
+    statuses = shop.twice(path="/free")
+    assert statuses.first == 200
+    assert statuses.retry == 410
+    assert shop.runs == 1
+    assert shop.operations() == ["mail:v1"]
+    assert not logged(NESTED)
 
 
 OUTER = [(kind, mode) for kind in (FlaskShop, FastApiShop) for mode in MODES] + [(DependencyShop, "transaction")]
@@ -198,27 +250,36 @@ ESSENTIAL = {"operation": "mail:v1", "store_body": False, "fingerprint_secret": 
 def test_essential_difference_fails_and_frees_the_key(database, kind, mode, name, logged):
     shop, key, other = kind(database), new_key(), ESSENTIAL | {"mode": MODES[mode == "transaction"]}
     shop.serve({"mode": mode}, {"mode": mode, name: other[name]} | ({"key_header": "X"} if name == "required" else {}))
-    assert [reason(shop.send("POST", "/", key)) for _ in range(2)] == [CONFLICT] * 2
-    assert shop.runs == 0 and logged(f"would ignore its {name};") and not logged("hidden")
+    for _ in range(2):
+        assert reason(shop.send("POST", "/", key)) == CONFIGURATION_ERROR
+    assert shop.runs == 0
+    assert logged(f"would ignore its {name};")
+    assert not logged(ESSENTIAL["fingerprint_secret"])
     shop.serve({"mode": mode})
-    assert (shop.twice(headers=key), shop.runs) == ((200, 200, True), 1)
+    assert shop.twice(headers=key) == REPLAYED
+    assert shop.runs == 1
 
 
 @outer_adapters
 def test_inner_adapter_adds_required(database, kind, mode, logged):
     (shop := kind(database)).serve({"mode": mode}, {"mode": mode, "required": True})
-    assert (shop.twice(), shop.twice(headers={})) == ((200, 200, True), (400, 400, False))
-    assert (shop.runs, logged(NESTED)) == (1, [])
+    assert shop.twice() == REPLAYED
+    assert shop.twice(headers={}) == KEY_MISSING
+    assert shop.runs == 1
+    assert not logged(NESTED)
 
 
 @outer_adapters
-@pytest.mark.parametrize("inner", [{}, {"max_response_bytes": 1}], ids=["same", "other"])
-def test_outer_options_apply(database, kind, mode, inner, logged):
+@pytest.mark.parametrize(("inner", "warnings"), [({}, 0), ({"max_response_bytes": 1}, 1)], ids=["same", "other"])
+def test_outer_options_apply(database, kind, mode, inner, warnings, logged):
     shop, outcomes = kind(database), []
     own = {"mode": mode, "on_outcome": lambda _: outcomes.append("inner")} | inner
     shop.serve({"mode": mode, "on_outcome": lambda it: outcomes.append(it.outcome)}, own, inner_scope=lambda: "inner")
-    assert (shop.twice(), len(rows(database)), shop.operations()) == ((200, 200, True), 1, ["http:v1"])
-    assert (outcomes, len(logged(NESTED))) == (["executed", "replayed"], len(inner))
+    assert shop.twice() == REPLAYED
+    assert len(rows(database)) == 1
+    assert shop.operations() == ["http:v1"]
+    assert outcomes == ["executed", "replayed"]
+    assert len(logged(NESTED)) == warnings
 
 
 @outer_adapters
@@ -230,8 +291,13 @@ def test_inner_adapter_is_alone_if_the_outer_finds_no_key(database, kind, mode, 
     if cause == "scope":
         shop.scope = lambda: UNPROTECTED
     shop.serve(outer, {"mode": inner, "operation": "mail:v1"}, inner_scope=lambda: shop.owner)
-    assert (shop.twice("GET"), logged(NESTED)) == ((200, 200, False), [])
-    assert (shop.twice(), shop.runs, shop.operations(), len(logged(NESTED))) == ((200, 200, True), 3, ["mail:v1"], 1)
+    assert shop.twice("GET") == RAN_TWICE
+    assert not logged(NESTED)
+    runs_of_reads = 2
+    assert shop.twice("POST") == REPLAYED
+    assert shop.runs == runs_of_reads + 1
+    assert shop.operations() == ["mail:v1"]
+    assert len(logged(NESTED)) == 1
 
 
 @pytest.mark.parametrize("kind", [FlaskShop, FastApiShop])
@@ -251,7 +317,9 @@ def test_inner_adapter_with_another_session_fails(database, kind):
         def view(session: Annotated[Session, Depends(committing)]):
             return shop.work(session)
 
-    assert (reason(shop.send("POST", "/", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+    assert reason(shop.send("POST", "/", new_key())) == CONFIGURATION_ERROR
+    assert shop.runs == 0
+    assert shop.operations() == []
 
 
 @pytest.mark.parametrize(("kind", "mode"), [*((FlaskShop, mode) for mode in MODES), (FastApiShop, "transaction")])
@@ -264,11 +332,13 @@ def test_inner_exemption_fails_and_frees_the_key(database, kind, mode, logged):
         app, idempotent = shop.create()
         (router := shop.router({"mode": mode})).post("/free")(lambda: "secret")
         app.include_router(router, prefix="/api", dependencies=[idempotent(mode=mode)])
-    assert [reason(shop.send("POST", "/free", key)) for _ in range(2)] == [CONFLICT] * 2
-    assert shop.runs == 0 and logged("that the route exempts;")
-    assert shop.twice(path="/free", headers={}) == (200, 200, False)
+    for _ in range(2):
+        assert reason(shop.send("POST", "/free", key)) == CONFIGURATION_ERROR
+    assert shop.runs == 0
+    assert logged("that the route exempts;")
+    assert shop.twice(path="/free", headers={}) == RAN_TWICE
     shop.serve({"mode": mode}, {"mode": mode})
-    assert shop.twice(path="/free", headers=key) == (200, 200, True)
+    assert shop.twice(path="/free", headers=key) == REPLAYED
 
 
 def test_dependency_of_the_same_router_is_the_exempt_routes_own_adapter(database):
@@ -277,7 +347,7 @@ def test_dependency_of_the_same_router_is_the_exempt_routes_own_adapter(database
     router = APIRouter(route_class=route_class, dependencies=[idempotent(mode="transaction")])
     router.post("/")(lambda: None)
     app.include_router(router, prefix="/api")
-    assert shop.twice() == (200, 200, True)
+    assert shop.twice() == REPLAYED
 
 
 @pytest.mark.parametrize("kind", [FlaskShop, FastApiShop])
@@ -331,24 +401,44 @@ def test_flask_protects_current_app_after_a_blueprint(database):
     with app.app_context():
         shop.idempotent.protect(flask.current_app, mode="transaction")
     app.post("/")(lambda: shop.work(session))
-    assert shop.twice() == (200, 200, True)
+    assert shop.twice() == REPLAYED
 
 
-@pytest.mark.parametrize("exempt", [{"/login"}, lambda: True, WebSocket.accept])
-def test_exempt_must_be_a_synchronous_function_of_one_argument(database, exempt):
+invalid_exemptions = pytest.mark.parametrize("exempt", [{"/login"}, lambda: True, WebSocket.accept])
+
+
+@invalid_exemptions
+def test_flask_exempt_must_be_a_synchronous_function_of_the_request(database, exempt):
     app, *_ = (shop := FlaskShop(database)).create()
     with pytest.raises(ConfigurationError, match="exempt must be .* the request"):
         shop.idempotent.protect(app, mode="attempt", exempt=exempt)
+
+
+@invalid_exemptions
+def test_fastapi_exempt_must_be_a_synchronous_function_of_the_route(database, exempt):
+    _, idempotent = FastApiShop(database).create()
     with pytest.raises(ConfigurationError, match="exempt must be .* the route"):
-        FastApiShop(database).create()[1].route_class(mode="attempt", exempt=exempt)
+        idempotent.route_class(mode="attempt", exempt=exempt)
+
+
+def match_or_none(subject):
+    return re.match("/free", subject.path)
 
 
 @modes
-def test_truthy_result_of_exempt_fails_a_request_with_a_key(shop, mode, logged):
-    shop.serve({"mode": mode, "exempt": lambda subject: re.match("/free", subject.path)})
-    assert (reason(shop.send("POST", "/free", new_key())), shop.runs, shop.operations()) == (CONFLICT, 0, [])
+def test_truthy_result_of_exempt_fails_only_a_request_with_a_key(shop, mode, logged):
+    shop.serve({"mode": mode, "exempt": match_or_none})
+    assert reason(shop.send("POST", "/free", new_key())) == CONFIGURATION_ERROR
+    assert shop.runs == 0
+    assert shop.operations() == []
     assert logged("exempt returned a value of type Match")
-    assert (shop.twice(path="/free", headers={}), shop.twice()) == ((200, 200, False), (200, 200, True))
+    assert shop.twice(path="/free", headers={}) == RAN_TWICE
+
+
+@modes
+def test_route_is_protected_if_exempt_returns_none(shop, mode):
+    shop.serve({"mode": mode, "exempt": match_or_none})
+    assert shop.twice() == REPLAYED
 
 
 def test_flask_blueprint_covers_its_children_and_no_other_view(database):
@@ -360,11 +450,12 @@ def test_flask_blueprint_covers_its_children_and_no_other_view(database):
     parent.register_blueprint(child)
     app.register_blueprint(parent)
     app.register_blueprint(parent, name="again", url_prefix="/again")
-    assert [shop.twice(path=path)[2] for path in ("/child", "/again/child", "/other")] == [True, True, False]
+    assert shop.twice(path="/child").replayed
+    assert shop.twice(path="/again/child").replayed
+    assert not shop.twice(path="/other").replayed
 
 
-@pytest.mark.parametrize("place", ["blueprint", "method", "called function"])
-def test_flask_frees_an_attempt_only_before_the_handler(case, place):
+def flask_transaction_inside_an_attempt(case, place):
     app, blueprint, session = (shop := FlaskShop(case.database)).create()
     shop.idempotent.init_app(app)
     shop.owner, inner = case.scope, shop.idempotent(mode="transaction")
@@ -380,12 +471,27 @@ def test_flask_frees_an_attempt_only_before_the_handler(case, place):
     blueprint.add_url_rule("/", view_func=Orders.as_view("orders"))
     app.register_blueprint(blueprint)
     shop.idempotent.protect(app, mode="attempt")
-    assert (shop.twice()[:2], shop.runs) == (((500, 409), 1) if place == "called function" else ((500, 500), 0))
+    return shop
+
+
+@pytest.mark.parametrize("place", ["blueprint", "method"])
+def test_flask_frees_an_attempt_that_fails_before_the_handler(case, place):
+    shop = flask_transaction_inside_an_attempt(case, place)
+    assert shop.twice() == not_replayed(500)
+    assert shop.runs == 0
+
+
+def test_flask_keeps_an_attempt_that_fails_in_the_handler(case):
+    shop = flask_transaction_inside_an_attempt(case, "called function")
+    assert shop.twice() == Statuses(first=500, retry=409, replayed=False)
+    assert shop.runs == 1
 
 
 @pytest.mark.parametrize("dependency", [committing, in_block])
-@pytest.mark.parametrize("status", [200, 400])
-def test_route_class_with_a_dependency_that_commits(database, dependency, status):
+@pytest.mark.parametrize(
+    ("status", "expected", "committed"), [(200, REPLAYED, ["a"]), (400, not_replayed(400), [])], ids=["200", "400"]
+)
+def test_route_class_with_a_dependency_that_commits(database, dependency, status, expected, committed):
     app, idempotent = (shop := FastApiShop(database)).create(dependency)
     app.router.route_class = idempotent.route_class(mode="transaction")
 
@@ -394,7 +500,8 @@ def test_route_class_with_a_dependency_that_commits(database, dependency, status
         add(session)
         return "done" if status == 200 else shop.reject(status)
 
-    assert (shop.twice(), rows(database)) == ((status, status, status == 200), ["a"] * (status == 200))
+    assert shop.twice() == expected
+    assert rows(database) == committed
 
 
 @modes
@@ -419,9 +526,11 @@ def test_route_class_keeps_the_route_as_it_was_described(database, mode):
     plain, both = describe(Named), type("Both", (shop.idempotent.route_class(**options), Named), {})
     protected = describe(both)
     operation = protected["/api/"]["post"]
-    assert operation["parameters"].pop()["name"] == "idempotency-key" and "409" in operation["responses"]
+    assert operation["parameters"].pop()["name"] == "idempotency-key"
+    assert "409" in operation["responses"]
     operation["responses"] = plain["/api/"]["post"]["responses"] | {"200": operation["responses"]["200"]}
-    assert (protected, shop.twice(path="/?number=1")) == (plain, (200, 200, True))
+    assert protected == plain
+    assert shop.twice(path="/?number=1") == REPLAYED
 
 
 @pytest.mark.parametrize("place", ["application", "router", None])
@@ -443,7 +552,7 @@ def test_uncovered_write_routes_are_reported_at_start_up(database, logged, place
     app.mount("/admin", mounted)
     with TestClient(app):
         listed = [line.partition(";")[0].partition(": ")[2] for line in logged(UNCOVERED)]
-    assert listed == ["PUT /api/inner/orders, DELETE /admin/users"] * bool(place)
+    assert listed == (["PUT /api/inner/orders, DELETE /admin/users"] if place else [])
 
 
 @pytest.mark.parametrize("adapter", [*MODES, "dependency"])
@@ -467,4 +576,5 @@ def test_websocket(adapter):
 
     app.include_router(router)
     with TestClient(app).websocket_connect("/feed", headers=new_key()) as socket:
-        assert (socket.receive_text(), authenticated) == ("hello", ["/feed"] * (adapter == "dependency"))
+        assert socket.receive_text() == "hello"
+        assert authenticated == (["/feed"] if adapter == "dependency" else [])
