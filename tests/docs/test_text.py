@@ -5,7 +5,7 @@ from harness.shell import ROOT
 
 pytestmark = pytest.mark.docs
 
-# As `cat docs/*.md | wc -w` counts them. Keep the manual at 75,300 or fewer: the rest is room for a correction.
+# As `cat docs/*.md | wc -w` counts them. Keep the manual at 75,500 or fewer: the rest is room for a correction.
 MOST_WORDS = 75_800
 FRAMEWORKS = "django", "fastapi", "flask", "express", "fastify", "nestjs", "hono", "fetch", "axum"
 
