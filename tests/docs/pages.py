@@ -44,6 +44,7 @@ OTHER_PAGES = (
     "clients/*/README.md",
     "examples/*/*.md",
     "examples/*/*/*.md",
+    "sql/README.md",
     "tests/*.md",
     "tests/*/README.md",
 )
