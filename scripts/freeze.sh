@@ -4,7 +4,7 @@
 #   scripts/freeze.sh NEXT_VERSION
 #
 # Files that tests/upgrade/VERSION already has are kept. Put data.sql and replay.sql there if the release stores a new
-# kind of record; otherwise the previous release's are used. See "Releasing" in .github/CONTRIBUTING.md.
+# kind of record; otherwise the previous release's are used. See .github/RELEASING.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup server cluster build; do

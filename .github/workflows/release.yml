@@ -1,5 +1,5 @@
 # Tests a tag and builds its files. If all of that succeeds, attaches the files to a draft release, and publishes to each
-# destination that a maintainer has enabled. CONTRIBUTING.md describes the set-up.
+# destination that a maintainer has enabled. RELEASING.md describes the set-up.
 # A manual run is a rehearsal: it stops before the job 'release', even on a tag.
 # The jobs that have credentials build nothing, so that no dependency's code runs in them.
 name: release
@@ -55,7 +55,7 @@ jobs:
         run: |
           for name in "${!PUBLISH_@}"; do
             if [ "${!name}" != true ]; then
-              echo "::notice::The job ${name,,} is skipped until the repository variable $name is true. See CONTRIBUTING.md."
+              echo "::notice::The job ${name,,} is skipped until the repository variable $name is true. See RELEASING.md."
             fi
           done
   test:

@@ -56,7 +56,7 @@ def test_released_records_are_replayed(app, database, release):
         assert (replay.body, replay.headers["Location"]) == (base64.b64decode(line["sent"]), "/a: b")
 
 
-# A release step: see "Releasing" in CONTRIBUTING.md.
+# A release step: see .github/RELEASING.md.
 if destination := os.environ.get("FREEZE_RECORDS"):
 
     def test_freeze_records(app, database):

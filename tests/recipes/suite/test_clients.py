@@ -61,7 +61,7 @@ class Observed(NamedTuple):
 
 
 def in_node(library, planned):
-    shared, *each = blocks("clients.md", "JavaScript", "js")
+    shared, *each = blocks(ROOT / "examples/http/retry-javascript.md", "Retries in JavaScript", "js")
     (settings,) = (block for block in each if f"= {library.removesuffix('16')}." in block)
     planned = [(method, url, round(timeout * 1000)) for method, url, timeout in planned]
     command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)

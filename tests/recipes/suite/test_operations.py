@@ -5,11 +5,11 @@ import re
 import psycopg
 import pytest
 from faults import expire_leases, value
-from manual import Recipe, blocks, section
+from manual import ROOT, Recipe, blocks, section
 from psycopg.types.json import Jsonb
 
 LIST, SETTLE = blocks("reference-recovery.md", "Reconcile chosen keys", "sql")
-[COPY] = blocks("reference-recovery.md", "Change a route's operation", "sql")
+[COPY] = blocks(ROOT / "examples/http/change-operation.md", "Change a route's operation", "sql")
 BEGIN = "SELECT * FROM idempotency.begin_attempt('ada', %s, %s, %s)"
 ENDINGS = {
     "completed": """complete_attempt('ada', 'http:v1', %s, %s, '{"id": 1}', 201)""",

@@ -6,7 +6,7 @@ from faults import count, failing, failing_once, overlap, value
 from manual import ROOT, Recipe, run
 
 PAYMENT = Recipe("requests.md", "Run a function once", "Run several statements", "Did it commit?")
-COMMAND = Recipe("requests.md", "A command with an expected version")
+COMMAND = Recipe(ROOT / "examples/expected-version/README.md", "A command with an expected version")
 ACCOUNTS = Recipe(ROOT / "examples/account-import/README.md", "Existing account tables")
 MOVE = Recipe(
     "moving-in.md",

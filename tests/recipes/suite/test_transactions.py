@@ -55,7 +55,8 @@ CASES = {
     "function": Case(REQUESTS, "run_once", "payment", 1, ("shop-7", "take-payment:v1", "order-1"), ("500", "501")),
     "statement": Case(REQUESTS, "run_sql_once", "payment", 1, ("shop-7", "take-payment:v1", "order-2"), ("300", "301")),
     "expected_version": Case(
-        Recipe("requests.md", "A command with an expected version"), "run_once", "delivery", 4,
+        Recipe(ROOT / "examples/expected-version/README.md", "A command with an expected version"),
+        "run_once", "delivery", 4,
         ("shop-7", "change-address:v1", "c-1"), ("Oak", "Ash"), "SELECT version FROM delivery",
         "INSERT INTO delivery VALUES ('o-1', 'Elm Street', 3)",
     ),
