@@ -1,5 +1,7 @@
 """After a change to the primary key of a record table, each call works exactly once or fails."""
 
+import re
+
 import pytest
 from docs.procedures import query
 
@@ -57,6 +59,11 @@ TIMES_PERFORMED = """
     UNION ALL SELECT 'consume_once', balance FROM account WHERE account_id = 3 AND balance > 0"""
 ONCE_EACH = dict.fromkeys(CALLS, 1)
 
+PARTITION = """
+    ALTER TABLE {table} RENAME TO {table}_old;
+    ALTER INDEX {table}_pkey RENAME TO {table}_old_pkey;
+    CREATE TABLE {table} (LIKE {table}_old INCLUDING DEFAULTS, PRIMARY KEY ({key}, {time})) PARTITION BY RANGE ({time});
+    CREATE TABLE {table}_default PARTITION OF {table} DEFAULT"""
 INSTALL = "\\i sql/hosted/idempotency.sql"
 
 
@@ -113,6 +120,14 @@ def test_update_names_each_key_to_restore(sh, old_release):
     for table, (key, _) in KEYS.items():
         assert f"{table} needs PRIMARY KEY ({key})" in error
     assert query(sh, "SELECT idempotency_sql_version(), debit_once(1, 'k', 1)") == '0.15.0|{"balance": 99}'
+
+
+def test_update_leads_to_the_repeated_debits_of_a_partitioned_table(sh, old_release):
+    change_keys(sh, PARTITION, ["request_result"])
+    race(sh)
+    assert times_performed(sh)["debit_once"] == 2
+    [duplicates] = re.findall(r"(?m)^SELECT .* HAVING .*", rejected_update(sh))
+    assert sorted(query(sh, duplicates).splitlines()) == ["1|debit:v1|k|2", "2|debit:v1|k|2"]
 
 
 def test_update_succeeds_once_the_key_is_restored(sh, old_release):

@@ -33,6 +33,7 @@ DECLARE
     old_grantees pg_catalog.text;
     lacks_reconcile boolean := false;
     has_state_check boolean := false;
+    duplicates_queries pg_catalog.text;
     parts pg_catalog.jsonb;
     definition pg_catalog.text[];
     item pg_catalog.text;
@@ -239,7 +240,11 @@ BEGIN
     -- Calls need an index that ON CONFLICT can use on exactly the columns of each record table's key. Calls before
     -- 0.16.0 also accepted a key with other columns, so an update would make them fail. Running the installed version
     -- again changes no call, and only warns, because applications do that at every start.
-    SELECT string_agg('Table ' || t.name || ' needs PRIMARY KEY (' || key || ').', ' ' ORDER BY t.n) INTO item
+    -- The hint has its own queries, because verify_idempotency() still reads a table that was renamed and replaced.
+    SELECT string_agg('Table ' || t.name || ' needs PRIMARY KEY (' || key || ').', ' ' ORDER BY t.n),
+           string_agg('SELECT ' || key || ', count(*) FROM ' || target || '.' || t.name || ' GROUP BY ' || key
+                      || ' HAVING count(*) > 1;', E'\n' ORDER BY t.n)
+      INTO item, duplicates_queries
       FROM unnest('{request_result,processed_message,accepted_message,accepted_position,idempotency_record}'::text[])
                WITH ORDINALITY AS t (name, n),
            substring(parts ->> ('TABLE ' || t.name) FROM 'PRIMARY KEY [(]([^)]*)') AS key,
@@ -253,11 +258,11 @@ BEGIN
            ) IS NOT TRUE;
     IF item IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state USING
-            MESSAGE = 'cannot update "idempotency", because a primary key in schema ' || target || ' was changed',
+            MESSAGE = 'cannot update "idempotency", because a table in schema ' || target || ' has a changed key',
             DETAIL = item,
-            HINT = 'Retries may have repeated their work, so first look for duplicate keys with ' || target
-                   || '.verify_idempotency(). Then restore each primary key, and run the update again. '
-                      'Replace a table that is partitioned by time with a plain table.';
+            HINT = 'Restore each key, in a table that is not partitioned by time and has no deferrable constraint on '
+                   'those columns. Then run the update again. Retries may have repeated their work, so first look '
+                   'for duplicates:' || E'\n' || duplicates_queries;
     END IF;
 
     -- Find the relations to change, in a subtransaction that is rolled back to release its locks.
