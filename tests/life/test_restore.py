@@ -280,6 +280,7 @@ def drop_the_roles(shop: Shop, *roles: str) -> None:
 
 
 def check_copy_gives_access_to_a_new_role(shop: Shop) -> None:
+    assert shop.run(commands("Finish the restore").replace("shop_owner", "postgres")).endswith("(0 rows)")
     assert shop.query("postgres", RETRIES) == REPLAYS
     assert shop.query("postgres", "SELECT retention FROM operation_contract") == "90 days"
     shop.query("postgres", "SELECT grant_idempotency('new_owner', 'use', '{*}')")
