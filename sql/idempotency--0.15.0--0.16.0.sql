@@ -135,7 +135,7 @@ BEGIN ATOMIC
           FROM pg_class AS c JOIN pg_roles AS r ON r.oid = c.relowner
          WHERE c.oid = '@extschema@.idempotency_grant'::regclass
     ), held AS MATERIALIZED (
-        SELECT a.grantee, a.is_grantable, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
     ), incomplete AS MATERIALIZED (
         SELECT DISTINCT d.role, d.access
           FROM (SELECT g.role::oid, l.access, l.privilege
@@ -150,14 +150,14 @@ BEGIN ATOMIC
          WHERE d.role <> (SELECT o.role::oid FROM owner AS o)
     ), new_owner AS (
         -- REASSIGN OWNED transfers the tables, but not the grant option. A superuser can do without that option, until
-        -- DROP OWNED removes the privileges that the old owner had granted.
+        -- DROP OWNED removes the privileges that the old owner had granted. Only a function that every release has is
+        -- tested, because an update gives the current owner the option on new functions.
         SELECT o.role, o.schema,
                @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass) AS is_on_citus
-          FROM owner AS o
-         WHERE NOT EXISTS (SELECT FROM held AS h WHERE h.grantee = o.role::oid AND h.is_grantable)
+          FROM owner AS o JOIN pg_proc AS p ON p.oid = '@extschema@.idempotency_sync_grants()'::regprocedure
+         WHERE NOT EXISTS (SELECT FROM aclexplode(p.proacl) AS a WHERE a.grantee = o.role::oid AND a.is_grantable)
            AND (EXISTS (SELECT FROM incomplete)
-                OR NOT has_function_privilege(o.role::oid, '@extschema@.idempotency_sync_grants()'::regprocedure::oid,
-                                              'EXECUTE WITH GRANT OPTION'))
+                OR NOT has_function_privilege(o.role::oid, p.oid, 'EXECUTE WITH GRANT OPTION'::text))
     )
     -- idempotency_sync_owner() would restore access too. But on PostgreSQL 15, the old owner would remain in the
     -- objects' initial privileges, and later dumps would fail to restore.

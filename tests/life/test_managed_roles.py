@@ -1,7 +1,9 @@
 """Tools that manage roles remove the installing role and revoke privileges. The application keeps or regains access."""
 
+import re
+
 import pytest
-from docs.procedures import follow, query
+from docs.procedures import follow, prose, query
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
@@ -13,7 +15,7 @@ ROLES = """
     CREATE ROLE app LOGIN;
     ALTER DATABASE :"DBNAME" OWNER TO "Team";"""
 INSTALL = """
-    CREATE SCHEMA idempotency;
+    CREATE SCHEMA IF NOT EXISTS idempotency;
     SET search_path = idempotency;
     {edition};
     INSERT INTO account VALUES (1, 100);
@@ -71,6 +73,25 @@ def test_advice_repairs_a_new_owner(sh, install, change, owner):
     check_dump_restores(sh, owner)
     check_application_debits_once(sh)
     check_owner_controls_access(sh, owner)
+
+
+def test_new_owner_is_reported_after_an_update(sh, install):
+    """An update gives the current owner the grant option, but only on the functions that it adds."""
+    install("extension")
+    query(sh, REASSIGN.format(owner="Team"))
+    query(sh, 'GRANT EXECUTE ON FUNCTION idempotency.find_position TO "Team" WITH GRANT OPTION')
+    assert "REASSIGN OWNED" in query(sh, PROBLEMS)
+
+
+def test_change_of_owner_in_a_third_roles_schema(sh, install):
+    [privilege] = re.findall(r"first grant the new owner `(\w+)` on it, `WITH GRANT", prose("reference-permissions"))
+    query(sh, "CREATE SCHEMA idempotency; GRANT USAGE, CREATE ON SCHEMA idempotency TO dba WITH GRANT OPTION")
+    install("extension")
+    query(sh, 'REVOKE "Team" FROM dba')
+    query(sh, f'GRANT {privilege} ON SCHEMA idempotency TO "Team" WITH GRANT OPTION')
+    query(sh, REMOVE.format(owner="Team"))
+    query(sh, query(sh, ADVICE))
+    check_application_debits_once(sh)
 
 
 def test_no_problem_is_reported_while_nobody_is_locked_out(sh, install):
