@@ -16,6 +16,7 @@ order:
     ```sql results         each comment after a statement is what it returned, apart from a remark in parentheses
     ```sql waits           runs in a second session, and must wait for a lock until the next block has run
     ```python              a program with psycopg, which finds the same database; must end with 0
+    ```sh run              one command, in the repository's root, which finds the same database; must end with 0
     ```text                not run: each of its lines was printed, in this order, by the blocks before it
 
 Blocks in any other language are only shown.
@@ -85,6 +86,10 @@ class Block:
     def expected_error(self) -> str:
         found = re.search(r"error=([0-9A-Z]{5})", self.options)
         return found.group(1) if found else ""
+
+    @property
+    def is_run(self) -> bool:
+        return self.language in RUN or self.has("run")
 
     def has(self, option: str) -> bool:
         return option in self.options.split()
@@ -165,7 +170,7 @@ def chapter_of(root: Path, name: str) -> tuple[Page, list[Block]]:
 def chapters(root: Path) -> Iterator[str]:
     for page in manual(root):
         for name, blocks in page.chapters.items():
-            if any(block.language in RUN for block in blocks):
+            if any(block.is_run for block in blocks):
                 yield f"{page.name}/{name}"
 
 
@@ -187,7 +192,7 @@ def session(root: Path, name: str, folder: Path) -> Iterator[str]:
     """Markers in the output tell the blocks apart. A block that fails unexpectedly prints no end marker."""
     collect_second_session = ""
     for block in chapter_of(root, name)[1]:
-        if block.language not in RUN:
+        if not block.is_run:
             continue
         yield f"\\echo @@block {block.line}"
         if block.has("waits"):
@@ -200,6 +205,9 @@ def session(root: Path, name: str, folder: Path) -> Iterator[str]:
             yield f"\\echo @@end {block.line}"
             yield collect_second_session
             collect_second_session = ""
+        elif block.language == "sh":
+            command = " ".join(line.removesuffix("\\") for line in block.lines)
+            yield f"\\! {command} && echo @@end {block.line}"
         else:
             program = folder / f"line_{block.line}.py"
             program.write_text("\n".join(block.lines) + "\n", encoding="utf-8")
@@ -223,7 +231,7 @@ def judge(root: Path, name: str, output: str) -> Iterator[str]:
     since_shown: list[str] = []
     for block in blocks:
         where = f"{page.path.relative_to(root)} line {block.line}"
-        if block.language in RUN:
+        if block.is_run:
             got = printed.get(block.line, [])
             since_shown += got
             errors = ERROR.findall("\n".join(got))

@@ -7,7 +7,7 @@ create_extension() { sql -c 'CREATE SCHEMA idempotency' -c 'CREATE EXTENSION ide
 follow_chapter() {
     python3 -B tests/docs/pages.py "$ROOT" session "$1" "$OUT" >"$OUT/session.sql"
     grep -qiE 'create extension .*idempotency' "$OUT/session.sql" || create_extension
-    PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src \
+    PATH=$CLIENT_BIN:$PATH PYTHONPATH=$TOOLS/psycopg:$ROOT/clients/python/src \
         "$PSQL" -X -e -v VERBOSITY=verbose -P pager=off -f "$OUT/session.sql" 2>&1 | tee "$OUT/session.out"
     python3 -B tests/docs/pages.py "$ROOT" judge "$1" <"$OUT/session.out"
 }

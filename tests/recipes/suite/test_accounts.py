@@ -4,6 +4,7 @@ import psycopg
 import pytest
 from faults import count, overlap, value
 from manual import Recipe, run, section
+from prepaid import Ledger
 
 ORDER = "INSERT INTO orders DEFAULT VALUES;"
 
@@ -31,7 +32,7 @@ def test_retry_while_the_account_is_deleted(database):
 @pytest.fixture
 def shop(database: psycopg.Connection) -> psycopg.Connection:
     """Defines the page's `purchase` with an order, and `forward`, which passes the client's key to debit_once."""
-    credits = Recipe("accounts.md", "The ledger", "Purchases and transfers").define(database)
+    credits = Ledger().define(database)
     purchase = credits.find("FUNCTION purchase").replace("CREATE", "CREATE OR REPLACE")
     database.execute("CREATE TABLE orders (); INSERT INTO idempotency.account VALUES (1, 1000)")
     database.execute(purchase.replace("-- Insert your order here.", ORDER))

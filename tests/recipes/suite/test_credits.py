@@ -1,60 +1,31 @@
-"""The prepaid credits of docs/accounts.md, used by a role that has only the page's privileges."""
+"""examples/prepaid-credits/ledger.sql, used by a role that has only the file's privileges. See also holds/."""
 
 import random
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 
 import pytest
 from faults import connect, count, failing, overlap, paused, until, value, waiting
 from manual import Recipe, blocks, run
 from pg_idempotency.errors import classify
+from prepaid import BOOK_0_13, EXAMPLE, Ledger, as_role, create_roles
 from psycopg import Connection, errors
 from psycopg.types.json import Jsonb
 
 PAGE = "accounts.md"
-CREDITS = Recipe(PAGE, "The ledger", "Top-ups and refunds", "Purchases and transfers", "Set it up")
-ROLE = "credits_app"
+CREDITS = Ledger()
 RECORDS = {"idempotency_record": "completed_at", "request_result": "created_at", "processed_message": "processed_at"}
-
-# The function as the manual of 0.13.0 defined it. It derived its IDs with md5().
-BOOK_0_13 = """
-CREATE OR REPLACE FUNCTION book(kind text, reference text, account bigint, amount bigint)
-RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-    id uuid := md5((kind, reference, account, amount)::text);
-    is_new boolean;
-BEGIN
-    PERFORM FROM ledger AS l
-     WHERE (l.kind, l.reference, l.account_id, l.amount) = (book.kind, book.reference, account, book.amount);
-    IF FOUND THEN
-        RETURN false;
-    ELSIF amount < 0 THEN
-        SELECT NOT replayed INTO is_new FROM idempotency.debit_request(account, id::text, -amount);
-    ELSE
-        is_new := idempotency.consume_once('ledger', id, account, amount) IS NOT NULL;
-    END IF;
-    INSERT INTO ledger SELECT kind, reference, account, amount WHERE is_new;
-    RETURN is_new;
-END $$"""
-
-
-def as_app(connection: Connection) -> Connection:
-    connection.execute(f"SET SESSION AUTHORIZATION {ROLE}")
-    return connection
 
 
 @pytest.fixture
 def app(database: Connection) -> Iterator[Connection]:
     """Follows the page, which leaves the balances 700 and 300."""
-    CREDITS.define(database)
-    with suppress(errors.DuplicateObject):
-        database.execute(f"CREATE ROLE {ROLE}")
-    database.execute(blocks(PAGE, "Set it up", "pgsql")[0].replace("webapp", ROLE))
+    create_roles(database, "webapp")
+    database.execute((EXAMPLE / "ledger.sql").read_text())
     with connect() as connection:
-        run(as_app(connection), Recipe(PAGE, "Try it").statements)
+        run(as_role(connection), Recipe(PAGE, "Try it").statements)
         yield connection
 
 
@@ -77,7 +48,7 @@ def test_concurrent_retries_with_shared_keys(app: Connection) -> None:
 
     def client(seed: int) -> None:
         with connect() as connection:
-            as_app(connection)
+            as_role(connection)
             for account, key in random.Random(seed).sample(requests, len(requests)):
                 value(connection, "SELECT top_up(%s, %s, 100)", f"{account}-{key}", account)
                 send(connection, "transfer", account, key, to=3 - account, amount=account)
@@ -95,7 +66,7 @@ def test_concurrent_retries_with_shared_keys(app: Connection) -> None:
 
 def test_duplicate_waits_for_the_first_booking(database: Connection, app: Connection) -> None:
     def booking(call: str) -> Callable[[Connection], bool]:
-        return lambda connection: value(as_app(connection), f"SELECT {call}")
+        return lambda connection: value(as_role(connection), f"SELECT {call}")
 
     for end in "COMMIT", "ROLLBACK":
         bought = send(app, "purchase", 1, end, amount=100)["purchase_id"]
@@ -106,7 +77,7 @@ def test_duplicate_waits_for_the_first_booking(database: Connection, app: Connec
 
 def test_duplicate_of_a_debit_that_empties_the_account(database: Connection, app: Connection) -> None:
     def fee(connection: Connection) -> bool:
-        return value(as_app(connection), "SELECT book('fee', 'January/2', 2, -300)")
+        return value(as_role(connection), "SELECT book('fee', 'January/2', 2, -300)")
 
     assert overlap(database, fee, fee).result() is False
     assert fee(app) is False
@@ -188,7 +159,7 @@ def test_statement_lists_a_waiting_purchase_last(database: Connection, app: Conn
     with connect() as other, ThreadPoolExecutor() as threads:
         with app.transaction():
             send(app, "purchase", 2, "first", amount=300)
-            second = threads.submit(send, as_app(other), "purchase", 2, "second", amount=100)
+            second = threads.submit(send, as_role(other), "purchase", 2, "second", amount=100)
             until(lambda: waiting(database))
             app.execute("SELECT top_up('pay-2', 2, 100)")
         second.result()
@@ -200,7 +171,7 @@ def test_opposite_transfers_do_not_deadlock(database: Connection, app: Connectio
     with connect() as other, ThreadPoolExecutor() as threads, paused(database, "idempotency.account") as resume:
         there = threads.submit(send, app, "transfer", 1, "k", to=2, amount=10)
         until(lambda: waiting(database) == 1)
-        back = threads.submit(send, as_app(other), "transfer", 2, "k", to=1, amount=30)
+        back = threads.submit(send, as_role(other), "transfer", 2, "k", to=1, amount=30)
         until(lambda: waiting(database) == 2)
         resume()
         assert there.result() != back.result()

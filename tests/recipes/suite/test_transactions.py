@@ -7,6 +7,7 @@ import psycopg
 import pytest
 from faults import failing, lost_commit_reply, overlap, value
 from manual import ROOT, Consumer, Recipe
+from prepaid import Ledger
 
 ACCOUNTS = "INSERT INTO idempotency.account VALUES (1, 1000), (2, 1000)"
 BALANCE = "SELECT sum(balance) FROM idempotency.account"
@@ -48,7 +49,7 @@ CASES = {
     "debit": account("Debit an account", "debit_once", 1900, ("1", "debit:v1", "checkout-1"), ("100", "101")),
     "credit": account("Process a message once", "consume_once", 2050, None, ("50)", "51)")),
     "transfer": Case(
-        Recipe("accounts.md", "The ledger", "Purchases and transfers", "Try it"), "'t-1'", "ledger", [700, 1300],
+        Ledger("Try it"), "'t-1'", "ledger", [700, 1300],
         ("1", "transfer:v1", "t-1"), ("300", "301"),
         "SELECT array_agg(balance ORDER BY account_id) FROM idempotency.account", ACCOUNTS,
     ),
