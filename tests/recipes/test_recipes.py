@@ -6,7 +6,8 @@ from harness.shell import PYTEST_PASSED
 pytestmark = [pytest.mark.recipes, pytest.mark.one_version]
 # The tests of Kafka and of the job queues mostly wait, so they run concurrently with the others.
 KAFKA, JOBS = ["test_kafka.py"], ["test_jobs.py", "test_smtp.py"]
-SELECTIONS = {"recipes": [f"--ignore={file}" for file in KAFKA + JOBS], "kafka": KAFKA}
+METERED_ROUTE = "holds/test_metered_route.py"
+SELECTIONS = {"recipes": [f"--ignore={file}" for file in [*KAFKA, *JOBS, METERED_ROUTE]], "kafka": KAFKA}
 
 
 @pytest.mark.parametrize("name", SELECTIONS)
@@ -24,3 +25,8 @@ def test_jobs(sh, web, start_server):
     sh.run("need redis-server; need pgrep procps; need openssl")
     command = 'cd tests/recipes/suite; JOBS_DIST=$WEB_TREE/examples/jobs/dist in_web python3 -m pytest "$@"'
     sh.run(command, *JOBS, expect=PYTEST_PASSED)
+
+
+def test_metered_route(sh, web, database):
+    """The conformance suite's environment has Flask."""
+    sh.run('cd tests/recipes/suite; in_web python3 -m pytest "$1"', METERED_ROUTE, expect=PYTEST_PASSED)

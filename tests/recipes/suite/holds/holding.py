@@ -1,0 +1,77 @@
+"""The calls and checks that the tests of holds share."""
+
+import uuid
+
+import psycopg
+from faults import value
+from manual import blocks
+from prepaid import OWNER, README, create_roles, follow, login
+
+[LOAD] = blocks(README, "Load the files", "sh")
+[RESTRICT] = blocks(README, "Restrict the web role", "sh")
+INSTALL = {
+    "extension": "psql -X -c 'CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency'",
+    "sql_edition": blocks("hosted.md", "Install", "sh")[0],
+}
+LEVELS = "read committed", "repeatable read", "serializable"
+
+
+def on_server(*statements):
+    with psycopg.connect(dbname="postgres", autocommit=True) as server:
+        for statement in statements:
+            server.execute(statement)
+
+
+def install(edition, name):
+    """Creates a database whose owner installs the edition."""
+    with psycopg.connect(dbname="postgres", autocommit=True) as server:
+        create_roles(server, OWNER, "webapp", "webhook", "attempts")
+    on_server(f"CREATE DATABASE {name} OWNER {OWNER} TEMPLATE template0")
+    follow(INSTALL[edition], PGDATABASE=name)
+
+
+def isolate(monkeypatch, level):
+    """Sets the isolation level of new connections."""
+    monkeypatch.setenv("PGOPTIONS", "-c default_transaction_isolation=" + level.replace(" ", "\\ "))
+
+
+def hold(app, estimate=220, buyer=1):
+    return value(app, "SELECT hold(%s, %s)", buyer, estimate)
+
+
+def settle(app, hold_id, cost, buyer=1):
+    return value(app, "SELECT settle(%s, %s, %s)", buyer, hold_id, cost)
+
+
+def top_up(app, amount, account=1):
+    app.execute("SELECT top_up(%s, %s, %s)", [str(uuid.uuid4()), account, amount])
+
+
+def balance(connection, account=1):
+    return value(connection, "SELECT balance FROM idempotency.account WHERE account_id = %s", account)
+
+
+def expire(admin):
+    """Ages the open holds past their lifetime."""
+    admin.execute("UPDATE hold SET expires_at = expires_at - interval '61 minutes' WHERE expires_at > now()")
+
+
+def sweep(role="webapp"):
+    """Runs the job in a new session, and returns its warnings."""
+    warnings = []
+    with login(role) as job:
+        job.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
+        job.execute("CALL release_holds()")
+    return warnings
+
+
+def age_records(admin):
+    """Makes the records of all debits and credits due for the purge."""
+    admin.execute("""UPDATE idempotency.request_result SET created_at = now() - interval '1 year';
+                     UPDATE idempotency.processed_message SET processed_at = now() - interval '1 year'""")
+
+
+def row_versions(admin):
+    """Changes with any write to the holds, the ledger or the balances."""
+    query = "SELECT t::text, xmin::text FROM {} AS t ORDER BY 1"
+    return [admin.execute(query.format(table)).fetchall() for table in ("hold", "ledger", "idempotency.account")]

@@ -1,0 +1,105 @@
+"""entry_points.sql lets only webhook create credits."""
+
+import pytest
+from faults import count, value
+from holding import RESTRICT, balance, expire, hold, row_versions, sweep
+from prepaid import OWNER, follow, login
+from psycopg import errors
+
+BYPASSES = [
+    "INSERT INTO idempotency.account VALUES (3, 1000)",
+    "UPDATE idempotency.account SET balance = 5000",
+    "SELECT idempotency.consume_once('gift', gen_random_uuid(), 1, 5)",
+    "SELECT top_up('gift', 1, 5)",
+    "SELECT book('gift', 'g', 1, 5)",
+    "INSERT INTO ledger VALUES ('purchase', 'forged', 1, -5)",
+    "DELETE FROM ledger",
+    "INSERT INTO hold VALUES ('forged', 1, 5, now())",
+    "UPDATE hold SET amount = 5000",
+    "CREATE TABLE billing.mine ()",
+]
+WEBHOOK_CALLS = ["SELECT billing.top_up('pay-2', 1, 5)"]
+WEBAPP_CALLS = [
+    "SELECT billing.open_account(3)",
+    """SELECT billing.purchase(1, 'k', '{"amount": 5}')""",
+    """SELECT billing.transfer(1, 'k', '{"to": 2, "amount": 5}')""",
+    "SELECT billing.refund(1, 'id')",
+    "SELECT billing.hold(1, 5)",
+    "SELECT billing.settle(1, 'id', 0)",
+]
+
+
+def test_wrappers_do_the_work(admin, app):
+    earlier_hold = hold(app)
+    follow(RESTRICT)
+    with login("webhook") as webhook:
+        assert [value(webhook, "SELECT billing.top_up('pay-2', 1, 500)") for _ in range(2)] == [True, False]
+    for is_retry in False, True:
+        app.execute("SELECT billing.open_account(3)")
+        bought = app.execute("""SELECT * FROM billing.purchase(1, 'k', '{"amount": 40}')""").fetchone()
+        assert bought.replayed is is_retry
+        assert value(app, "SELECT billing.refund(1, %s)", bought.response["purchase_id"]) is not is_retry
+        app.execute("""SELECT billing.transfer(1, 'k', '{"to": 3, "amount": 300}')""")
+        assert value(app, "SELECT billing.settle(1, %s, 110)", earlier_hold) is not is_retry
+    app.execute("SELECT billing.hold(1, 70)")
+    assert balance(app) == 1000 + 500 - 300 - 110 - 70
+    assert balance(app, 3) == 300
+    expire(admin)
+    assert sweep(OWNER) == []
+    assert balance(app) == 1000 + 500 - 300 - 110
+
+
+def test_each_role_has_only_its_wrappers(admin):
+    for kind in "FUNCTIONS", "SCHEMAS":
+        admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} GRANT ALL ON {kind} TO webapp, webhook")
+    follow(RESTRICT)
+    others = {"webapp": WEBHOOK_CALLS, "webhook": WEBAPP_CALLS, "attempts": WEBHOOK_CALLS + WEBAPP_CALLS}
+    for role, calls in others.items():
+        with login(role) as connection:
+            for statement in BYPASSES + calls:
+                with pytest.raises(errors.InsufficientPrivilege):
+                    connection.execute(statement)
+
+
+def test_wrappers_ignore_temporary_objects(admin, app):
+    follow(RESTRICT)
+    before = row_versions(admin)
+    app.execute("""
+        CREATE DOMAIN pg_temp.credits AS bigint;
+        CREATE TEMP TABLE ledger (LIKE ledger INCLUDING ALL);
+        CREATE TEMP TABLE hold (LIKE hold INCLUDING ALL);
+        GRANT ALL ON ledger, hold TO PUBLIC;
+        INSERT INTO ledger VALUES ('purchase', 'temporary', 1, -5);
+        INSERT INTO hold VALUES ('temporary', 1, 5)""")
+    # This call would compile purchase with the temporary domain, which admits a negative amount.
+    with pytest.raises(errors.InsufficientPrivilege):
+        app.execute("SELECT purchase('{}')")
+    for call, message in (
+        ("""purchase(1, 'k', '{"amount": -5}')""", "domain (public.)?credits"),
+        ("""transfer(1, 'k', '{"to": 2, "amount": -5}')""", "domain (public.)?credits"),
+        ("refund(1, 'temporary')", "no such purchase"),
+        ("settle(1, 'temporary', 0)", "no such hold"),
+    ):
+        with pytest.raises(errors.DatabaseError, match=message):
+            app.execute(f"SELECT billing.{call}")
+    assert row_versions(admin) == before
+
+
+def test_file_rejects_a_remaining_bypass(admin):
+    def check_rejected(privilege):
+        with pytest.raises(RuntimeError, match=f"could still create credits: role \\w+ has {privilege}"):
+            follow(RESTRICT)
+        assert count(admin, "pg_namespace WHERE nspname = 'billing'") == 0
+
+    admin.execute("GRANT CREATE ON SCHEMA public TO PUBLIC")
+    check_rejected("CREATE on schema public")
+    admin.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT attempts TO webapp")
+    try:
+        admin.execute("GRANT UPDATE (amount) ON hold TO attempts")
+        check_rejected("write access to public.hold")
+        admin.execute("REVOKE ALL ON hold FROM attempts")
+        with login(OWNER) as owner:
+            owner.execute("SELECT idempotency.grant_idempotency('attempts', 'use', '{*}')")
+        check_rejected("EXECUTE on idempotency.consume_once")
+    finally:
+        admin.execute("REVOKE attempts FROM webapp")
