@@ -89,7 +89,7 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns the credits of expired holds, each in its own transaction.
+-- Releases the credits of expired holds, each in its own transaction.
 -- After an error, it warns, and leaves that hold to the next run.
 -- CALL it every minute, outside a transaction block.
 CREATE PROCEDURE release_holds() LANGUAGE plpgsql AS $$

@@ -46,7 +46,7 @@ END $$;
 CREATE FUNCTION top_up(payment_id text, account bigint, amount credits)
 RETURNS boolean RETURN book('top-up', payment_id, account, amount);
 
--- Returns the price of a purchase to its buyer, once.
+-- Credits the price of a purchase to its buyer, once.
 CREATE FUNCTION refund(buyer bigint, purchase_id text)
 RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE

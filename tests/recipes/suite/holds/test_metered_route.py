@@ -58,7 +58,7 @@ def serve(admin, provider):
         exec(route, {"app": app, "db": db, "idempotent": idempotent, "generate": provider.generate})
         with app.app_context():
             engines.append(db.engine)
-        request = {"json": {"prompt": "Hello"}, "headers": {"Idempotency-Key": "k"}}
+        request = {"data": "Hello", "headers": {"Idempotency-Key": "k"}}
         return lambda buffered=True: app.test_client().post("/generations", buffered=buffered, **request)
 
     yield serve
