@@ -23,10 +23,11 @@ def already_read_error(remedy: str) -> ConfigurationError:
 def can_be_cut(wsgi_input: object) -> bool:
     """Whether a WSGI stream that ends before its Content-Length proves a broken connection.
 
-    A seekable stream is not the server's socket. It is a test's data, or the output of middleware that decompresses.
+    A production server that reads from the socket on demand has a stream without seekable(). A file has that method,
+    and can be a buffered body, a test's data or the output of a decompressor, so its length proves nothing.
     """
-    seekable = getattr(wsgi_input, "seekable", None)
-    return not (seekable and seekable())
+    # Do not call the method: lzma and bz2 pass the call on to the server's stream, and so raise an error.
+    return not hasattr(wsgi_input, "seekable")
 
 
 def is_empty_form(data: bytes) -> bool:

@@ -30,7 +30,7 @@ def _count_input(_app: object, **_details: object) -> None:
     # A sub-request with a copy of the environ has its own stream, or one that has been read.
     environ.pop(_INPUT, None)
     # request.content_length would cache a value that a before_request function may still correct.
-    if (length := get_content_length(environ)) and can_be_cut(environ["wsgi.input"]):
+    if can_be_cut(environ["wsgi.input"]) and (length := get_content_length(environ)):
         environ["wsgi.input"] = environ[_INPUT] = _CountedInput(environ["wsgi.input"], length)
 
 

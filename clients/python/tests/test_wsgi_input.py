@@ -1,0 +1,86 @@
+"""WSGI middleware replaces the server's stream with a decompressor, in Django and Flask."""
+
+import bz2
+import gzip
+import io
+import lzma
+
+import flask
+import pytest
+from attempt_support import route
+from body_support import MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
+from django.core.handlers.wsgi import WSGIHandler
+from django.http import HttpResponse
+
+JSON = "application/json"
+EVENTS, OTHER_EVENTS = (str([number] * 1000).encode() for number in (1, 2))
+# Django reads at most CONTENT_LENGTH bytes, so middleware that does not know the length sets an upper bound.
+UPPER_BOUND = {"CONTENT_LENGTH": "1000000"}
+
+
+class Unseekable(io.RawIOBase):
+    """Like zstandard's reader, it is a file that cannot seek."""
+
+    def __init__(self, source):
+        self.readinto = source.readinto
+
+    def readable(self):
+        return True
+
+
+# The seekable() of lzma and bz2 calls that of the server's stream, which has no such method.
+DECOMPRESSORS = {
+    "lzma": (lzma.compress, lzma.open),
+    "bz2": (bz2.compress, bz2.open),
+    "gzip": (gzip.compress, gzip.open),
+    "unseekable": (gzip.compress, lambda stream: io.BufferedReader(Unseekable(gzip.open(stream)))),
+}
+
+
+@pytest.fixture(params=DECOMPRESSORS)
+def compressed(request):
+    """Returns a function that compresses a body, and sends it through the middleware."""
+    compress, decompressor = DECOMPRESSORS[request.param]
+
+    def send_compressed(send, body, **arguments):
+        data = compress(body)
+        return send(data, JSON, stream=decompressor(Socket(data)), **arguments)
+
+    return send_compressed
+
+
+def unprotected_flask(view):
+    app = flask.Flask(__name__)
+    app.post("/")(view)
+    return wsgi_sender(app)
+
+
+def test_unprotected_route_of_flask_gets_the_body(compressed):
+    response = compressed(unprotected_flask(lambda: flask.request.get_data()), EVENTS, key=None)
+    assert (response.status, response.body) == (200, EVENTS)
+
+
+def test_unprotected_route_of_django_gets_the_body(compressed):
+    route(lambda request: HttpResponse(request.body))
+    response = compressed(wsgi_sender(WSGIHandler()), EVENTS, key=None, **UPPER_BOUND)
+    assert (response.status, response.body) == (200, EVENTS)
+
+
+def test_unprotected_route_of_flask_may_have_an_integer_as_content_length():
+    """Werkzeug fails on an integer, but only if the view asks it for the body."""
+    send = unprotected_flask(lambda: flask.request.environ["wsgi.input"].read())
+    response = send(EVENTS, JSON, key=None, stream=io.BytesIO(EVENTS), CONTENT_LENGTH=len(EVENTS))
+    assert (response.status, response.body) == (200, EVENTS)
+
+
+@both_modes
+@pytest.mark.parametrize("framework", ["django", "flask"])
+def test_whole_request_is_protected(case, mode, framework, compressed):
+    if framework == "django":
+        send, length = django_sender(case, mode, lambda request: request.body), UPPER_BOUND
+    else:
+        send, length = flask_sender(case, mode, lambda request: request.get_data()), {}
+    first = compressed(send, EVENTS, **length)
+    assert (first.status, first.body) == (200, EVENTS)
+    assert compressed(send, EVENTS, **length).replayed
+    assert compressed(send, OTHER_EVENTS, **length).problem == MISMATCH
