@@ -30,6 +30,14 @@ def can_be_cut(wsgi_input: object) -> bool:
     return not hasattr(wsgi_input, "seekable")
 
 
+def is_last_read(data: bytes, size: int | None = None, *_others: object) -> bool:
+    """Whether a WSGI stream has ended, given the result of its read() and the arguments of that call.
+
+    A server can also return a short chunk before the end, so only the result for the latest read counts.
+    """
+    return size is None or size < 0 or len(data) < size
+
+
 def is_empty_form(data: bytes) -> bool:
     """Whether a multipart body has no parts. Parsers also return an empty form for a body that they cannot read."""
     if len(data) > MAX_EMPTY_FORM_BYTES or b"content-disposition" in data.lower():

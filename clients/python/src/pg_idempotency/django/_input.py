@@ -9,7 +9,7 @@ from typing import Any
 from django.core.handlers.wsgi import LimitedStream, WSGIRequest
 from django.http import HttpRequest, UnreadablePostError
 
-from .._http.body import can_be_cut, cut_error
+from .._http.body import can_be_cut, cut_error, is_last_read
 from .._support.private_names import request_stream, stream_position
 
 _IS_CUT = "_idempotency_is_cut"
@@ -29,11 +29,8 @@ def _read(request: WSGIRequest, *args: Any, **kwargs: Any) -> bytes:
         vars(request)[_IS_CUT] = True
         raise
     if isinstance(stream, LimitedStream):
-        size = args[0] if args else None
-        has_ended = size is None or size < 0 or len(data) < size
-        # A server can return a short chunk before the end, so each read replaces the verdict of the previous one.
-        is_cut = has_ended and stream_position(stream) < stream.limit and _is_from_server(request, stream)
-        vars(request)[_IS_CUT] = is_cut
+        ends_early = is_last_read(data, *args, *kwargs.values()) and stream_position(stream) < stream.limit
+        vars(request)[_IS_CUT] = ends_early and _is_from_server(request, stream)
     return data
 
 

@@ -10,7 +10,7 @@ from wsgiref.types import WSGIEnvironment
 from flask import request, request_started
 from werkzeug.wsgi import get_content_length
 
-from .._http.body import can_be_cut
+from .._http.body import can_be_cut, is_last_read
 from .._http.route import SAFE_METHODS
 
 _INPUT = "pg_idempotency.input"
@@ -43,8 +43,7 @@ class _CountedInput:
     def read(self, *arguments: int | None, **keywords: int | None) -> bytes:
         data: bytes = self._stream.read(*arguments, **keywords)
         self.missing -= len(data)
-        size = next(iter((*arguments, *keywords.values())), None)
-        self.has_ended = size is None or size < 0 or len(data) < size
+        self.has_ended = is_last_read(data, *arguments, *keywords.values())
         return data
 
     def __getattr__(self, name: str) -> Any:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from functools import partial
 from io import BytesIO
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from flask import Request, after_this_request, request
 from werkzeug.formparser import FormDataParser
@@ -21,6 +21,19 @@ from ._input import is_cut
 _REMEDY = "call request.get_data()"
 _LIMITS = "max_content_length", "max_form_memory_size", "max_form_parts"
 _read_limits = attrgetter(*_LIMITS)
+
+
+class _Body(NamedTuple):
+    """The request's body, as the adapter has found it."""
+
+    data: bytes
+    length: int | None
+    """The length that the request announces."""
+    was_opened: bool
+    """Whether the application accessed the stream before the adapter did."""
+    is_large_upload: bool
+    is_parsed: bool
+    """Whether Flask has parsed the body as a form without keeping its bytes, so that `data` is empty."""
 
 
 def route_name() -> str:
@@ -41,45 +54,74 @@ def fingerprint(max_request_bytes: int = MAX_REQUEST_BYTES) -> dict[str, str]:
     `max_request_bytes`, and `InvalidArgumentError` for a body that is cut, a chunked body that the server cannot read,
     or a multipart form that lacks a boundary or is both large and invalid.
     """
+    body = _read_body(max_request_bytes)
+    _check_whole(body)
+    if body.data:
+        request.stream = BytesIO(body.data)  # For a view that reads the stream.
+    digest = _digest(body)
+    after_this_request(partial(_warn_about_late_limits, _read_limits(request)))
+    return http.fingerprint(request.method, request.root_path + request.path, request.query_string, digest)
+
+
+def _read_body(max_request_bytes: int) -> _Body:
+    """Reads the bytes that the application has left, or parses an upload that is too large to keep in memory."""
     length = request.content_length
     check_request_size(length or 0, max_request_bytes)
     # Werkzeug caches these properties on first use, which shows what the application has already read.
-    state = request.__dict__
-    was_opened, has_form = "stream" in state, "form" in state
+    was_opened, had_form = "stream" in request.__dict__, "form" in request.__dict__
     # A chunked body has no length that would reveal missing bytes.
-    is_opened_chunked = was_opened and "Transfer-Encoding" in request.headers
-    if is_opened_chunked and not has_form and not has_cached_data(request):
+    if was_opened and _is_chunked() and not had_form and not has_cached_data(request):
         raise already_read_error(_REMEDY)
     if length is None:
         _buffer_chunked_body(max_request_bytes)
     is_large_upload = request.mimetype == MULTIPART and (length or 0) > MAX_REQUEST_BYTES
     data = b"" if is_large_upload else request.get_data()
     check_request_size(len(data), max_request_bytes)
-    is_parsed = (has_form or is_large_upload) and not data and _form_accounts_for(length)
+    is_parsed = (had_form or is_large_upload) and not data and _form_accounts_for(length)
+    return _Body(data=data, length=length, was_opened=was_opened, is_large_upload=is_large_upload, is_parsed=is_parsed)
+
+
+def _check_whole(body: _Body) -> None:
+    """Raises an error if the connection broke during the body, or if the application has consumed a part of it."""
     # A form can be parsed from an encoded body only after middleware has decoded it, which changes its length.
-    if is_cut(request.environ) and not (is_parsed and request.content_encoding):
+    is_decoded_form = body.is_parsed and request.content_encoding
+    if is_cut(request.environ) and not is_decoded_form:
         raise cut_error()
-    is_missing = len(data) < length if length else is_opened_chunked and bool(request.mimetype) and not data
-    # A large upload was left unread above, so its bytes are missing only if the application has opened the stream.
-    if is_missing and not is_parsed and (was_opened or not is_large_upload):
+    if not body.is_parsed and _lacks_bytes(body):
         raise already_read_error(_REMEDY)
-    if data:
-        request.stream = BytesIO(data)
+
+
+def _lacks_bytes(body: _Body) -> bool:
+    if body.is_large_upload:  # Its bytes are never kept, so only an earlier reader can have taken any.
+        return body.was_opened
+    if body.length:
+        return len(body.data) < body.length
+    # Without a length, only the media type suggests that the body was not empty.
+    return body.was_opened and _is_chunked() and bool(request.mimetype) and not body.data
+
+
+def _digest(body: _Body) -> str:
     if request.mimetype == MULTIPART:
-        boundary = request.mimetype_params.get("boundary")
-        if not boundary:  # Flask would treat any such body as an empty form.
-            raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
-        if is_large_upload and not is_parsed:  # The parser has consumed its bytes.
-            raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
-        stays_compressed = is_compressed_form(data, request.content_encoding) and not _has_own_parser()
-        is_form = not stays_compressed and (request.form or request.files or is_empty_form(data))
-        body = http.multipart_digest(_parts()) if is_form else bytes_digest([data])
-    elif is_parsed:  # Flask has parsed it without keeping its bytes.
-        body = form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))
-    else:
-        body = http.body_digest(request.content_type, data)
-    after_this_request(partial(_warn_about_late_limits, _read_limits(request)))
-    return http.fingerprint(request.method, request.root_path + request.path, request.query_string, body)
+        return _multipart_digest(body)
+    if body.is_parsed:
+        return form_digest((name.encode(), value.encode()) for name, value in request.form.items(multi=True))
+    return http.body_digest(request.content_type, body.data)
+
+
+def _multipart_digest(body: _Body) -> str:
+    """Hashes the form that the view will get, or else the bytes of a body that is no form, such as a compressed one."""
+    if not request.mimetype_params.get("boundary"):  # Flask would treat any such body as an empty form.
+        raise InvalidArgumentError("the Content-Type of a multipart form must name its boundary")
+    if body.is_large_upload and not body.is_parsed:  # The parser has consumed its bytes.
+        raise InvalidArgumentError("the request body is not a valid multipart form, or is compressed")
+    if is_compressed_form(body.data, request.content_encoding) and not _has_own_parser():
+        return bytes_digest([body.data])
+    is_form = request.form or request.files or is_empty_form(body.data)
+    return http.multipart_digest(_parts()) if is_form else bytes_digest([body.data])
+
+
+def _is_chunked() -> bool:
+    return "Transfer-Encoding" in request.headers
 
 
 def _has_own_parser() -> bool:
@@ -112,7 +154,7 @@ def _form_accounts_for(length: int | None) -> bool:
 
 def _buffer_chunked_body(limit: int) -> None:
     """Reads a body without Content-Length into memory, up to `limit` bytes, and makes that the request's stream."""
-    if "Transfer-Encoding" in request.headers and "wsgi.input_terminated" not in request.environ:
+    if _is_chunked() and "wsgi.input_terminated" not in request.environ:
         raise InvalidArgumentError("the server cannot read a chunked request body; send Content-Length")
     buffer = BytesIO()
     while chunk := request.stream.read(65536):
