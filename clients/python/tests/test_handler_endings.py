@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import random
 import uuid
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Annotated, Any, NamedTuple
 
 import fastapi
@@ -58,12 +58,32 @@ def fail(*_):
     raise Failure
 
 
+class Resources:
+    """Stands for locks that handlers, dependencies and streams release in a `finally` block."""
+
+    def __init__(self):
+        self.held, self.on_acquire = [], lambda _name: None
+
+    @contextmanager
+    def hold(self, name):
+        self.held.append(name)
+        try:
+            self.on_acquire(name)
+            yield
+        finally:
+            self.held.remove(name)
+
+
+resources = Resources()
+
+
 def chunks(action):
-    if action == "stream fails at once":
-        fail()
-    if action != "streams nothing":
-        yield b"a"
-        yield fail() if action == "stream fails later" else b"b"
+    with resources.hold("stream"):
+        if action == "stream fails at once":
+            fail()
+        if action != "streams nothing":
+            yield b"a"
+            yield fail() if action == "stream fails later" else b"b"
 
 
 def result_of(ending, response, stream, forbidden):
@@ -97,13 +117,21 @@ def retrying(view):
     return wrapper
 
 
+def wsgi_environ(key):
+    environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/", "SERVER_NAME": "testserver", "SERVER_PORT": "80"}
+    return environ | {"wsgi.input": Socket(b""), "wsgi.url_scheme": "http", "HTTP_IDEMPOTENCY_KEY": key}
+
+
+def asgi_scope(key):
+    headers = [(b"host", b"testserver"), (b"idempotency-key", key.encode())]
+    return {"type": "http", "method": "POST", "path": "/", "query_string": b"", "headers": headers}
+
+
 def call_wsgi(app, key):
     """Returns the status and the body, or None instead of a body that is broken."""
-    environ = {"REQUEST_METHOD": "POST", "PATH_INFO": "/", "SERVER_NAME": "testserver", "SERVER_PORT": "80"}
-    environ |= {"wsgi.input": Socket(b""), "wsgi.url_scheme": "http", "HTTP_IDEMPOTENCY_KEY": key}
     statuses, body = [500], None
     with suppress(Exception):  # A server logs it.
-        response = app(environ, lambda status, *_: statuses.append(int(status[:3])))
+        response = app(wsgi_environ(key), lambda status, *_: statuses.append(int(status[:3])))
         try:
             body = b"".join(response)
         finally:
@@ -112,6 +140,7 @@ def call_wsgi(app, key):
 
 
 def flask_app(ending, options, _monkeypatch):
+    @resources.hold("handler")
     def view(step=int):
         step()
         add(session)
@@ -133,7 +162,7 @@ def flask_app(ending, options, _monkeypatch):
         app.register_error_handler(ending.catches, lambda _: handled(ending, flask.Response))
     if ending.middleware != "none":
         app.after_request(lambda response: after_route(ending, response, flask.Response))
-    return lambda key: call_wsgi(app, key)
+    return app
 
 
 def django_response(content, status, kind=HttpResponse):
@@ -156,6 +185,7 @@ class DjangoMiddleware:
 
 
 def django_app(ending, options, monkeypatch):
+    @resources.hold("handler")
     def view(_request, step=int):
         step()
         Entry.objects.create(item="a")
@@ -171,18 +201,12 @@ def django_app(ending, options, monkeypatch):
     monkeypatch.setattr(DjangoMiddleware, "ending", ending)
     monkeypatch.setattr(settings, "MIDDLEWARE", [MIDDLEWARE] * bool(options) + [f"{__name__}.DjangoMiddleware"])
     route(retrying(view) if ending.style == "variant" else view)
-
-    def send(key):
-        result = call_wsgi(WSGIHandler(), key)
-        assert not connection.atomic_blocks
-        return result
-
-    return send
+    return WSGIHandler()
 
 
 def fastapi_app(ending, options, _monkeypatch):
     def get_session():
-        with Session(engine) as session:
+        with resources.hold("dependency"), Session(engine) as session:
             yield session
 
     def write(session):
@@ -196,12 +220,14 @@ def fastapi_app(ending, options, _monkeypatch):
         return response
 
     def blocking(session: Annotated[Any, fastapi.Depends(get_session)]):
-        write(session)
-        return end()
+        with resources.hold("handler"):
+            write(session)
+            return end()
 
     async def awaiting(session: Annotated[Any, fastapi.Depends(get_session)]):
-        await fastapi.concurrency.run_in_threadpool(write, session)
-        return end()
+        with resources.hold("handler"):
+            await fastapi.concurrency.run_in_threadpool(write, session)
+            return end()
 
     async def middleware(request, call_next):
         return after_route(ending, await call_next(request), fastapi.Response)
@@ -218,12 +244,10 @@ def fastapi_app(ending, options, _monkeypatch):
     if ending.middleware != "none":
         app.middleware("http")(middleware)
     app.add_middleware(lambda app: lambda scope, *channels: app(dict(scope), *channels))  # It copies the scope.
-    return lambda key: asyncio.run(call_asgi(app, key))
+    return app
 
 
 async def call_asgi(app, key):
-    scope = {"type": "http", "method": "POST", "path": "/", "query_string": b""}
-    scope["headers"] = [(b"idempotency-key", key.encode())]
     pending, sent = [{"type": "http.request"}], []
 
     async def receive():
@@ -234,7 +258,7 @@ async def call_asgi(app, key):
 
     async with asyncio.timeout(120):
         try:
-            await app(scope, receive, send)
+            await app(asgi_scope(key), receive, send)
         except Exception:  # A server logs it, and responds with 500 if the application has not responded.
             if not sent:
                 return 500, None
@@ -253,8 +277,9 @@ def endings():
     return every if LONG else redirected + random.Random(1).sample(every, SAMPLE)
 
 
-def outcome(database, send, key):
-    result = send(key)
+def outcome(database, app, key):
+    result = asyncio.run(call_asgi(app, key)) if isinstance(app, fastapi.FastAPI) else call_wsgi(app, key)
+    assert not connection.atomic_blocks
     until(lambda: not engine.pool.checkedout() and not database.execute(BUSY).rowcount)
     return result, rows(database)
 
@@ -264,8 +289,8 @@ def check(database, monkeypatch, create, mode, ending):
     database.execute("DELETE FROM entry")
     expected, expected_rows = outcome(database, create(ending, None, monkeypatch), "ignored")
     database.execute("DELETE FROM entry")
-    send, key = create(ending, {"mode": mode, "scope": lambda: "ada"}, monkeypatch), uuid.uuid4().hex
-    response, written = first = outcome(database, send, key)
+    app, key = create(ending, {"mode": mode, "scope": lambda: "ada"}, monkeypatch), uuid.uuid4().hex
+    response, written = first = outcome(database, app, key)
     status, _ = response
     if (mode, ending.middleware, status) == ("transaction", "raises", 303):
         # The middleware fails after the route has committed or rolled back, and the error handler redirects either
@@ -290,7 +315,7 @@ def check(database, monkeypatch, create, mode, ending):
         assert written == ["a"], ending
         # The row is unique, so a second run would fail. A late failure can leave an attempt unknown.
         if " fails" not in ending.action and not (is_unexpected and mode == "attempt"):
-            assert outcome(database, send, key) == first, ending
+            assert outcome(database, app, key) == first, ending
     return written
 
 
