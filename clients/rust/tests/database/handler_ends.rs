@@ -1,8 +1,8 @@
 //! Generated ways in which a handler ends, under different middleware, compared with the same router without the layer.
 //! Runs a sample of the cases, or all with LONG=1.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -15,14 +15,15 @@ use axum::routing::post;
 use futures_util::{StreamExt, stream};
 use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, Mode, Tx};
 use sqlx::PgPool;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
 use tower_http::catch_panic::CatchPanicLayer;
 use tower_service::Service;
 
-use crate::support::{Database, Random, insert, keyed};
+use crate::support::{Database, Gate, Random, insert, keyed};
 
 const SAMPLE: usize = 400;
+const DEPARTURE_SAMPLE: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum End {
@@ -105,16 +106,24 @@ struct Shared {
     runs: AtomicUsize,
     expired: Notify,
     responded: Notify,
+    /// Stops the handler after its write.
+    gate: OnceLock<Gate>,
+    /// Held by the handler and then by its stream, as a limiter's permit would be.
+    permit: Arc<Mutex<()>>,
 }
 
 async fn handle(case: Case, shared: Arc<Shared>, pool: PgPool, mut tx: Option<Tx>) -> Response {
     if shared.runs.fetch_add(1, Relaxed) > 0 {
         return ().into_response();
     }
+    let permit = Arc::clone(&shared.permit).lock_owned().await;
     match &mut tx {
         _ if !case.writes => {}
         Some(tx) => _ = insert(tx, "lamp").await.unwrap(),
         None => _ = insert(&mut pool.acquire().await.unwrap(), "lamp").await.unwrap(),
+    }
+    if let Some(gate) = shared.gate.get() {
+        gate.pass().await;
     }
     if case.awaits {
         yield_now().await;
@@ -140,6 +149,7 @@ async fn handle(case: Case, shared: Arc<Shared>, pool: PgPool, mut tx: Option<Tx
                 assert!(index < chunks || last != Last::Panics, "expected");
                 if index < chunks { Ok("x") } else { Err("broken") }
             });
+            let frames = frames.inspect(move |_| _ = &permit);
             (has_length.then_some([("content-length", length)]), Body::from_stream(frames)).into_response()
         }
     }
@@ -241,14 +251,80 @@ async fn check(database: &Database, layer: &IdempotencyLayer, key: usize, case: 
     }
 }
 
+fn sample(size: usize) -> impl Iterator<Item = (usize, Case)> {
+    let (cases, mut random) = (all_cases(), Random(3));
+    let (is_long, total) = (std::env::var("LONG").as_deref() == Ok("1"), cases.len());
+    cases.into_iter().enumerate().filter(move |_| is_long || random.below(total) < size)
+}
+
 #[tokio::test]
 async fn every_ending_is_as_without_the_layer() {
     // With one connection, a leak blocks the next query.
     let database = Database::new(1).await;
-    let (layer, cases, mut random) = (database.layer(), all_cases(), Random(3));
-    let (is_long, total) = (std::env::var("LONG").as_deref() == Ok("1"), cases.len());
-    for (key, case) in cases.into_iter().enumerate().filter(|_| is_long || random.below(total) < SAMPLE) {
+    let layer = database.layer();
+    for (key, case) in sample(SAMPLE) {
         let checked = tokio::time::timeout(Duration::from_secs(120), check(&database, &layer, key, case)).await;
         assert!(checked.is_ok(), "{case:?} hangs");
+    }
+}
+
+/// When the client leaves. A server then drops the request's future, or the response's body.
+#[derive(Clone, Copy, Debug)]
+enum Departure {
+    DuringHandler,
+    BeforeBody,
+}
+
+async fn leave(app: &Router, shared: &Shared, key: usize, departure: Departure) {
+    let response = app.clone().call(keyed(key).body(Body::empty()).unwrap());
+    let request = async { drop(response.await) };
+    match departure {
+        Departure::DuringHandler => {
+            let gate = shared.gate.get_or_init(Gate::new);
+            let request = tokio::spawn(request);
+            gate.reached().await;
+            request.abort();
+            assert!(request.await.unwrap_err().is_cancelled());
+            gate.open();
+        }
+        // The task contains the handler's panic.
+        Departure::BeforeBody => _ = tokio::spawn(request).await,
+    }
+    shared.responded.notify_one();
+}
+
+async fn check_departure(database: &Database, layer: &IdempotencyLayer, key: usize, case: Case, departure: Departure) {
+    let (app, shared) = router(case, &database.pool, Some(layer.clone()));
+    leave(&app, &shared, key, departure).await;
+    drop(shared.permit.lock().await);
+    if case.mode == Mode::Attempt {
+        database.settled("http:v1", key).await;
+    }
+
+    let retry_status = observe(&app, key).await.map(|(status, ..)| status);
+    database.assert_no_open_transaction().await;
+    let (ran_again, orders) = (shared.runs.load(Relaxed) > 1, database.take_orders().await.len());
+    if case.mode == Mode::Transaction {
+        // A second run writes nothing, so an order is that of the first run.
+        assert_eq!(orders, usize::from(case.writes && !ran_again), "{case:?} {departure:?}");
+    } else {
+        assert!(!ran_again, "{case:?} {departure:?}");
+        if case.end == End::Text {
+            assert_eq!(retry_status, Some(201), "{case:?} {departure:?}");
+            assert_eq!(orders, usize::from(case.writes), "{case:?} {departure:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_ending_releases_its_resources_if_the_client_leaves() {
+    for departure in [Departure::DuringHandler, Departure::BeforeBody] {
+        let database = Database::new(1).await;
+        let layer = database.layer();
+        for (key, case) in sample(DEPARTURE_SAMPLE) {
+            let check = check_departure(&database, &layer, key, case, departure);
+            let checked = tokio::time::timeout(Duration::from_secs(120), check).await;
+            assert!(checked.is_ok(), "{case:?} {departure:?} hangs");
+        }
     }
 }
