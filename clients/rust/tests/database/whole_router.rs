@@ -51,7 +51,10 @@ async fn writes_are_replayed_after_authentication() {
         for method in ["POST", "PUT", "PATCH", "DELETE"] {
             let request = || keyed(mode, method, "/shop/orders");
             let (first, retry) = (send(&app, request()).await, send(&app, request()).await);
-            assert_eq!((first.status, first.replayed, retry.replayed, retry.body), (200, false, true, first.body));
+            assert_eq!(first.status, StatusCode::OK);
+            assert!(!first.replayed);
+            assert!(retry.replayed);
+            assert_eq!(retry.body, first.body);
             let mut anonymous = request();
             anonymous.headers_mut().unwrap().remove("Authorization");
             assert_eq!(send(&app, anonymous).await.status, 401);
@@ -103,8 +106,10 @@ async fn mail_and_charge_are_not_repeated_after_a_failure() {
     let pay = act_and_fail.clone().route_layer(layer(&database, Mode::Attempt).operation("pay:v1").required(true));
     let app = app(Router::new().route("/payments", pay), act_and_fail, layer(&database, Mode::Transaction));
     for path in ["/invitations", "/payments"] {
-        assert_eq!(send(&app, keyed(Mode::Attempt, "POST", path)).await.status, 502);
-        assert_ne!(send(&app, keyed(Mode::Attempt, "POST", path)).await.status, 502);
+        let request = || keyed(Mode::Attempt, "POST", path);
+        let (first, retry) = (send(&app, request()).await, send(&app, request()).await);
+        assert_eq!(first.status, StatusCode::BAD_GATEWAY);
+        assert_ne!(retry.status, StatusCode::BAD_GATEWAY);
         assert_eq!(EFFECTS.swap(0, Relaxed), 1, "{path}");
     }
 }
@@ -154,48 +159,77 @@ async fn exempt_route_has_a_transaction_without_a_key() {
         {
             for request in [keyless(method, path), keyed(mode, method, path), keyed(mode, method, path)] {
                 let response = send(&app, request).await;
-                assert_eq!((response.status, response.replayed), (status, false), "{mode:?} {method} {path}");
+                assert_eq!(response.status, status, "{mode:?} {method} {path}");
+                assert!(!response.replayed, "{mode:?} {method} {path}");
             }
         }
-        assert_eq!(database.take_orders().await.len(), 3);
+        let committed_orders = database.take_orders().await.len();
+        assert_eq!(committed_orders, 3, "each successful POST commits, and each 400 rolls back");
     }
-    assert_eq!((database.text(KEYS).await.as_str(), log.count("WARN")), ("0", 0));
+    assert_eq!(database.text(KEYS).await, "0");
+    assert_eq!(log.count("WARN"), 0);
 }
 
 #[tokio::test]
-async fn exempt_route_keeps_row_security_and_the_key_header() {
+async fn exempt_route_keeps_row_security() {
     let database = Database::new(1).await;
     let tenant = async |mut tx: Tx| -> String {
         sqlx::query_scalar("SELECT current_setting('app.tenant')").fetch_one(&mut *tx).await.unwrap()
     };
-    let routes = Router::new()
-        .route("/users/{id}/tokens", post(tenant))
-        .route("/payments", post(async |it: Keyed<Body>| it.key));
+    let routes = Router::new().route("/users/{id}/tokens", post(tenant));
+    for mode in MODES {
+        let app = protect(routes.clone(), layer(&database, mode).scope_setting("app.tenant"));
+        assert_eq!(send(&app, keyless("POST", "/users/7/tokens")).await.body, "ada");
+    }
+}
+
+#[tokio::test]
+async fn exempt_route_keeps_the_key_header() {
+    let database = Database::new(1).await;
+    let routes = Router::new().route("/payments", post(async |it: Keyed<Body>| it.key));
     for mode in MODES {
         let app = protect(routes.clone(), layer(&database, mode).scope_setting("app.tenant").key_header("X-Key"));
-        assert_eq!(send(&app, keyless("POST", "/users/7/tokens")).await.body, "ada");
         assert_eq!(send(&app, keyless("POST", "/payments").header("X-Key", "k")).await.body, "k");
     }
 }
 
 #[tokio::test]
-async fn exempt_route_follows_its_own_layer() {
+async fn exempt_route_follows_its_own_layer_in_transaction_mode() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     for mode in MODES {
         let outer = layer(&database, mode);
         let tokens = post(order).route_layer(outer.clone().mode(Mode::Transaction).store_body(false));
+        let app = protect(Router::new().route("/users/{id}/tokens", tokens), outer);
+        let request = || keyed(mode, "POST", "/users/7/tokens");
+        let (first, retry) = (send(&app, request()).await, send(&app, request()).await);
+        assert_eq!(first.status, StatusCode::OK, "{mode:?}");
+        assert_eq!(retry.status, StatusCode::GONE, "{mode:?}");
+        assert!(retry.replayed, "{mode:?}");
+    }
+    assert_eq!(database.text(KEYS).await, MODES.len().to_string());
+    assert_eq!(log.count("WARN"), 0);
+}
+
+#[tokio::test]
+async fn exempt_route_follows_its_own_layer_in_attempt_mode() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    for mode in MODES {
+        let outer = layer(&database, mode);
         let payments = outer.clone().mode(Mode::Attempt).operation("charge:v1").required(true);
         let pay = post(async |attempt: CurrentAttempt| attempt.provider_key).route_layer(payments);
-        let app = protect(Router::new().route("/users/{id}/tokens", tokens).route("/payments", pay), outer);
-        for (path, retry) in [("/users/7/tokens", (410, true)), ("/payments", (200, true))] {
-            assert_eq!(send(&app, keyed(mode, "POST", path)).await.status, 200);
-            let response = send(&app, keyed(mode, "POST", path)).await;
-            assert_eq!((response.status, response.replayed), retry, "{mode:?} {path}");
-        }
-        assert_eq!(send(&app, keyless("POST", "/payments")).await.status, 400);
+        let app = protect(Router::new().route("/payments", pay), outer);
+        let request = || keyed(mode, "POST", "/payments");
+        let (first, retry) = (send(&app, request()).await, send(&app, request()).await);
+        assert_eq!(first.status, StatusCode::OK, "{mode:?}");
+        assert_eq!(retry.status, StatusCode::OK, "{mode:?}");
+        assert!(retry.replayed, "{mode:?}");
+        let without_key = send(&app, keyless("POST", "/payments")).await;
+        assert_eq!(without_key.status, StatusCode::BAD_REQUEST, "{mode:?}");
     }
-    assert_eq!(database.text(&format!("{KEYS} WHERE operation = 'charge:v1'")).await, "2");
-    assert_eq!((database.text(KEYS).await.as_str(), log.count("WARN")), ("4", 0));
+    let one_per_mode = MODES.len().to_string();
+    assert_eq!(database.text(&format!("{KEYS} WHERE operation = 'charge:v1'")).await, one_per_mode);
+    assert_eq!(database.text(KEYS).await, one_per_mode);
+    assert_eq!(log.count("WARN"), 0);
 }
 
 #[tokio::test]
@@ -203,10 +237,13 @@ async fn exempt_login_needs_its_own_layer_with_a_scope_setting() {
     let database = Database::new(1).await;
     let guest = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(Mode::Transaction);
     let outer = guest.clone().scope_setting("app.tenant").exempt(|_| true);
-    for (login, status) in [(post(order), 500), (post(order).route_layer(guest), 200)] {
+    let status_of = async |login| {
         let app = Router::new().route("/login", login).route_layer(outer.clone());
-        assert_eq!(send(&app, Request::post("/login")).await.status, status);
-    }
+        send(&app, Request::post("/login")).await.status
+    };
+    let (without_layer, with_layer) = (post(order), post(order).route_layer(guest));
+    assert_eq!(status_of(without_layer).await, StatusCode::INTERNAL_SERVER_ERROR);
+    assert_eq!(status_of(with_layer).await, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -234,7 +271,8 @@ async fn wrong_method_reaches_later_layers_and_uses_no_key() {
             [keyless("OPTIONS", "/orders"), keyless("PUT", "/orders"), keyed(Mode::Attempt, "PUT", "/orders")]
         {
             let response = send(&app, request).await;
-            assert_eq!((response.status, response.headers.contains_key("vary")), (405, true));
+            assert_eq!(response.status, StatusCode::METHOD_NOT_ALLOWED);
+            assert!(response.headers.contains_key("vary"));
         }
     }
     assert_eq!(database.text(KEYS).await, "0");
@@ -255,27 +293,57 @@ impl FromRequestParts<()> for Member {
     }
 }
 
-#[tokio::test]
-async fn revoked_user_gets_a_replay_only_past_later_checks() {
-    let database = Database::new(1).await;
+#[derive(Debug, PartialEq)]
+enum Retry {
+    Forbidden,
+    Replayed,
+}
+
+/// Revokes the user's membership after a request to `path`, and returns what the retry gets. A check outside the layer
+/// must always reject that retry.
+async fn retry_after_revocation(database: &Database, mode: Mode, path: &str) -> Retry {
     let routes = Router::new()
         .route("/middleware", post(order).route_layer(from_extractor::<Member>()))
         .route("/before-tx", post(async |_: Member, tx| order(tx).await))
         .route("/after-tx", post(async |tx, _: Member| order(tx).await))
         .route("/with-tx", post(order).route_layer(map_request(async |_: Tx, _: Member, request: Request| request)));
-    for (mode, statuses) in [(Mode::Transaction, [403, 403, 200, 200]), (Mode::Attempt, [200; 4])] {
-        let revoked = Revoked::default();
-        let app = protect(routes.clone(), layer(&database, mode));
-        let guarded = app.clone().route_layer(from_extractor::<Member>()).layer(Extension(revoked.clone()));
-        let app = app.layer(Extension(revoked.clone()));
-        for (path, status) in ["/middleware", "/before-tx", "/after-tx", "/with-tx"].into_iter().zip(statuses) {
-            revoked.0.store(false, Relaxed);
-            assert_eq!(send(&guarded, keyed(mode, "POST", path)).await.status, 200);
-            revoked.0.store(true, Relaxed);
-            let retry = send(&app, keyed(mode, "POST", path)).await;
-            assert_eq!((retry.status, retry.replayed), (status, status == 200), "{mode:?} {path}");
-            assert_eq!(send(&guarded, keyed(mode, "POST", path)).await.status, 403);
-            assert_eq!(database.take_orders().await, ["lamp"]);
-        }
+    let (app, revoked) = (protect(routes, layer(database, mode)), Revoked::default());
+    let checked_outside = app.clone().route_layer(from_extractor::<Member>()).layer(Extension(revoked.clone()));
+    let checked_inside = app.layer(Extension(revoked.clone()));
+    let request = || keyed(mode, "POST", path);
+
+    assert_eq!(send(&checked_outside, request()).await.status, StatusCode::OK);
+    revoked.0.store(true, Relaxed);
+    let retry = send(&checked_inside, request()).await;
+    assert_eq!(send(&checked_outside, request()).await.status, StatusCode::FORBIDDEN);
+    assert_eq!(database.take_orders().await, ["lamp"]);
+    match retry.status {
+        200 if retry.replayed => Retry::Replayed,
+        403 if !retry.replayed => Retry::Forbidden,
+        _ => panic!("{mode:?} {path}: {retry:?}"),
+    }
+}
+
+#[tokio::test]
+async fn check_before_tx_rejects_the_retry_of_a_revoked_user() {
+    let database = Database::new(1).await;
+    for path in ["/middleware", "/before-tx"] {
+        assert_eq!(retry_after_revocation(&database, Mode::Transaction, path).await, Retry::Forbidden, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn replay_skips_a_check_after_tx() {
+    let database = Database::new(1).await;
+    for path in ["/after-tx", "/with-tx"] {
+        assert_eq!(retry_after_revocation(&database, Mode::Transaction, path).await, Retry::Replayed, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn replay_in_attempt_mode_skips_every_check_inside_the_layer() {
+    let database = Database::new(1).await;
+    for path in ["/middleware", "/before-tx", "/after-tx", "/with-tx"] {
+        assert_eq!(retry_after_revocation(&database, Mode::Attempt, path).await, Retry::Replayed, "{path}");
     }
 }
