@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds a new project outside the checkout, with the crate from 'cargo package' and from a git URL. Each build must
-# install the SQL edition and replay a request. CARGO_TARGET_DIR supplies the compiled dependencies.
+# install the SQL edition and replay a request. Then follows the installation in docs/axum.md.
+# CARGO_TARGET_DIR supplies the compiled dependencies.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 root=$PWD work=$(mktemp -d)
@@ -69,3 +70,32 @@ TOML
 }
 run_shop from_package "path = \"$work/packaged\""
 run_shop from_git "git = \"file://$work/origin\""
+
+# A reader's project has only the dependencies that "Install" in docs/axum.md adds. The page's code must compile in it.
+page=$root/docs/axum.md
+mkdir -p "$work/reader/src"
+cd "$work/reader"
+cp "$root/clients/rust/Cargo.lock" .
+printf '[package]\nname = "reader"\nedition = "2024"\n' >Cargo.toml
+touch src/lib.rs
+# shellcheck disable=SC2016 # The backticks are Markdown.
+sed -n '/^```sh/,/^```$/{/^```/!p}' "$page" | sed "s|URL_OF_THIS_REPOSITORY|file://$work/origin|" |
+    CARGO_TERM_QUIET=true bash -e
+# sqlx's default features include its macros, which would compile it a second time. The page does not need them.
+sed -i '/^sqlx = {/s/{/{ default-features = false,/' Cargo.toml
+python3 - "$page" <<'PYTHON'
+import re
+import sys
+from pathlib import Path
+
+library = ["#![allow(dead_code)]"]
+for number, code in enumerate(re.findall(r"^```rust.*?\n(.*?)^```", Path(sys.argv[1]).read_text(), re.M | re.S)):
+    if "struct Customer" in code:
+        library.append(code)
+    else:
+        condition = "#[cfg(test)]" if "fn add_key" in code else ""
+        library.append(f"{condition} mod block_{number} {{\n{code}}}")
+Path("src/lib.rs").write_text("\n".join(library))
+PYTHON
+grep -q 'struct Customer' src/lib.rs
+cargo check --quiet --all-targets --config "$root/.cargo/config.toml"

@@ -1,11 +1,11 @@
-//! The examples of `consume` and `attempt` in docs/rust.md. `include!` cannot read a block of a page, so each test
-//! compiles a copy, and checks that the page has the same text.
+//! The examples of `consume` and `attempt` in docs/rust.md, and the first route of docs/axum.md. `include!` cannot read
+//! a block of a page, so each test compiles a copy, and checks that the page has the same text.
 
 use crate::support::Database;
 
 fn assert_on_page(code: &str) {
-    let page = include_str!("../../../../docs/rust.md");
-    assert!(page.contains(&format!("```rust\n{code}```")), "docs/rust.md differs from the copy in manual/:\n{code}");
+    let pages = concat!(include_str!("../../../../docs/rust.md"), include_str!("../../../../docs/axum.md"));
+    assert!(pages.contains(&format!("```rust\n{code}```")), "the manual differs from the copy in manual/:\n{code}");
 }
 
 mod consume {
@@ -46,5 +46,27 @@ mod attempt {
         assert!(matches!(deliver("lost", timeout).await, Err(Error::ResponseNotStored(_))));
         assert!(matches!(deliver("lost", accepted("fourth")).await, Err(Error::OutcomeUnknown(_))));
         assert_eq!(database.text("SELECT string_agg(id || ' ' || address, ',') FROM receipts").await, "first ada");
+    }
+}
+
+mod route {
+    use crate::support::{keyed, send_body};
+
+    include!("manual/route.rs");
+
+    #[tokio::test]
+    async fn creates_one_order_for_each_customer_and_key() {
+        super::assert_on_page(include_str!("manual/route.rs"));
+        let database = super::Database::new(1).await;
+        sqlx::query("ALTER TABLE orders ADD customer text").execute(&database.pool).await.unwrap();
+        let app = app(database.pool.clone());
+        let request = || keyed("k").uri("/orders");
+        let order = async |customer| send_body(&app, request().header("x-customer", customer), "lamp").await;
+
+        assert_eq!(order("ada").await.status, 200);
+        assert!(order("ada").await.replayed);
+        assert!(!order("bob").await.replayed);
+        assert_eq!(send_body(&app, request(), "lamp").await.status, 401);
+        assert_eq!(database.text("SELECT string_agg(customer, ' ' ORDER BY id) FROM orders").await, "ada bob");
     }
 }
