@@ -8,6 +8,7 @@ import type { RouteOptions } from './http/options.js';
 import { problem } from './http/problem.js';
 import { observeResponse } from './node/attempt/response-tap.js';
 import { observeBody } from './node/request.js';
+import { hasBegun } from './node/response.js';
 import { HeldResponse } from './node/transaction/held-response.js';
 
 export * from './shared-exports.js';
@@ -29,7 +30,7 @@ export const captureBody: RequestHandler = (request, response, next) => {
 
 /** Error middleware that turns this package's errors and temporary database failures into problem+json responses. */
 export const mapErrors: ErrorRequestHandler = (error, _request, response, next) => {
-  const mapped = response.headersSent ? undefined : problem(error);
+  const mapped = hasBegun(response) ? undefined : problem(error);
   if (mapped) new HeldResponse(response, response.getHeaders()).send(mapped);
   else next(error);
 };

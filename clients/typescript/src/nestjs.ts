@@ -9,7 +9,7 @@ import { finish, inTransaction } from './nestjs/transaction.js';
 import type { Context, Next } from './nestjs/types.js';
 import { observeResponse } from './node/attempt/response-tap.js';
 import { observeBody } from './node/request.js';
-import { rawResponse, type Reply } from './node/response.js';
+import { hasBegun, rawResponse, type Reply } from './node/response.js';
 import { HeldResponse } from './node/transaction/held-response.js';
 import { type Log, warnOnce } from './support/warnings.js';
 
@@ -95,7 +95,7 @@ export const mapErrors = {
         next: (value) => subscriber.next(value),
         complete: () => subscriber.complete(),
         error(error: unknown) {
-          const mapped = rawResponse(reply).headersSent ? undefined : problem(error);
+          const mapped = hasBegun(rawResponse(reply)) ? undefined : problem(error);
           if (!mapped) return subscriber.error(error);
           const held = new HeldResponse(rawResponse(reply), reply.getHeaders());
           held.send(mapped);

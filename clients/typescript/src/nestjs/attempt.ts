@@ -4,7 +4,7 @@ import { AttemptRoute } from '../attempt/route.js';
 import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/attempt/exchange.js';
 import type { Run } from '../node/attempt/run.js';
-import { rawResponse, type Reply } from '../node/response.js';
+import { hasBegun, rawResponse, type Reply } from '../node/response.js';
 import { inNextTurn } from '../support/timers.js';
 import type { Context, Next } from './types.js';
 
@@ -29,7 +29,7 @@ export function inAttempt<Request extends object>(options: RouteOptions<Request>
           sendPlaceholder() {
             complete();
             // NestJS does not respond for a handler that takes @Res().
-            inNextTurn(() => rawResponse(reply).headersSent || reply.send());
+            inNextTurn(() => hasBegun(rawResponse(reply)) || reply.send());
           },
           // A slow interceptor may let NestJS respond after the line above has. Express would throw for that.
           onReplaced() {

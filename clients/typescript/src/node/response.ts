@@ -15,6 +15,16 @@ export interface Reply {
 export const rawResponse = (reply: Reply): ServerResponse =>
   reply.raw?.writeHead ? reply.raw : (reply as unknown as ServerResponse);
 
+/**
+ * Whether Node has written the head. `response.headersSent` can be wrong in both directions, because @fastify/express
+ * replaces it by a flag that says whether Express's `send` has been called.
+ */
+export const isHeadWritten = (response: ServerResponse): boolean =>
+  Reflect.get(Object.getPrototypeOf(response), 'headersSent', response) ?? response.headersSent;
+
+/** Whether some code has begun to respond. Hooks or a buffer may still be delaying the head. */
+export const hasBegun = (response: ServerResponse): boolean => response.headersSent || isHeadWritten(response);
+
 export const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
 
 /** Replaces an object's method. `wrapper` gets the arguments and the previous method, which is also returned. */

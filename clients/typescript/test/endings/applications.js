@@ -45,6 +45,7 @@ const fastify = {
     rejecting: (app) => app.setErrorHandler(async (error) => rethrow(error)),
     'onError hook': (app) => app.addHook('onError', (_request, _reply, _error, done) => done()),
     'onSend hook': (app) => app.addHook('onSend', async (_request, _reply, payload) => payload),
+    '@fastify/express': (app) => app.register(import('@fastify/express')),
   },
   async build(handler, options, addErrorHandler, http2) {
     const { default: Fastify } = await import('fastify');

@@ -5,6 +5,7 @@ import type { AttemptRoute, Exchange } from '../../attempt/route.js';
 import { type HeaderList, toGroups, toList } from '../../http/response.js';
 import { ignore } from '../../support/warnings.js';
 import { NodeIncoming } from '../request.js';
+import { hasBegun } from '../response.js';
 import { keepBody } from '../upload.js';
 import { EndEvents } from './end-events.js';
 import { Tap, tapOf } from './response-tap.js';
@@ -31,7 +32,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
   }
 
   hasResponded(): boolean {
-    return this.caller?.closed || this.response.headersSent;
+    return this.caller?.closed || hasBegun(this.response);
   }
 
   /**

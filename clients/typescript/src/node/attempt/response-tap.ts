@@ -9,7 +9,7 @@ import { endsEarly, type HeaderList, type HttpResponse, toGroups, toList } from 
 import { hasBody, isInterim } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import { ignore } from '../../support/warnings.js';
-import { isCallback, type Method, wrap } from '../response.js';
+import { hasBegun, isCallback, isHeadWritten, type Method, wrap } from '../response.js';
 
 type Methods = Record<'writeHead' | 'write' | 'end', Method>;
 type Tapped = ServerResponse & { [TAP]?: Tap };
@@ -66,18 +66,17 @@ export class Tap {
   /** Sends `replacement` in place of the next response, and then calls `onSent`. */
   replace(replacement: Replacement, onSent: () => void): void {
     const { response, original } = this;
-    let body: Buffer | undefined;
+    let merged: HttpResponse | undefined;
     this.layer = {
       writeHead: (...args) => {
-        const merged = replacement.merge(this.headersOf(args));
-        body = merged.body;
+        merged = replacement.merge(this.headersOf(args));
         return this.sendHead(merged);
       },
       write: (...args) => skipWrite(args),
       end: (...args) => {
-        if (!response.headersSent) response.writeHead(response.statusCode);
+        if (!merged && !isHeadWritten(response)) response.writeHead(response.statusCode);
         this.layer = undefined;
-        original.end(body, args.find(isCallback));
+        original.end(merged?.body, args.find(isCallback));
         onSent();
         return response;
       },
@@ -100,22 +99,27 @@ export class Tap {
         writeHead: (...args) => {
           // Read before the call, in which middleware outside the tap may add headers for its own output.
           const head = { status: Number(args[0]), headers: this.headersOf(args) };
-          const substitute = response.headersSent ? undefined : claim.substitute(head.status, head.headers);
+          const substitute = this.hasHead(recording) ? undefined : claim.substitute(head.status, head.headers);
           if (substitute) return this.discard(recording, substitute);
           const result = original.writeHead(...args);
           recording.head = head;
           // Node keeps the headers that were passed to writeHead only if some were set before.
           const kept = toList(response.getHeaders());
-          if (response.headersSent) recording.sentHead = kept.length ? { ...head, headers: kept } : head;
+          if (hasBegun(response)) recording.sentHead = kept.length ? { ...head, headers: kept } : head;
           return result;
         },
         write: (...args) => this.write(recording, args),
         end: (...args) => this.end(recording, args),
       };
       // When a piped stream fails, NestJS ends the response normally, which would store the truncated body.
-      response.on('pipe', (source) => source.once(errorMonitor, () => response.headersSent && this.fail()));
+      response.on('pipe', (source) => source.once(errorMonitor, () => this.hasHead(recording) && this.fail()));
       wrap(response, 'destroy', (args, destroy) => (this.fail(), destroy(...args)));
     });
+  }
+
+  /** Whether `writeHead` has been called. An outer adapter's transaction may keep that call from reaching Node. */
+  private hasHead(recording: Recording): boolean {
+    return recording.head !== undefined || isHeadWritten(this.response);
   }
 
   /** Writes the status and headers of another response, in place of all that were set. */
@@ -167,7 +171,7 @@ export class Tap {
     if (recording.hasEnded) return rejectWrite(args);
     const chunk = toBuffer(args);
     if (!chunk) return original.write(...args); // Throws.
-    if (!response.headersSent) response.writeHead(response.statusCode);
+    if (!this.hasHead(recording)) response.writeHead(response.statusCode);
     if (recording.isDiscarded) return this.layer!.write!(...args);
     if (client.isGone && !copy.body) client.giveUp();
     copy.append(chunk);
@@ -187,7 +191,7 @@ export class Tap {
     if (recording.hasEnded) return (held.push(() => original.end(args.find(isCallback))), response);
     const chunk = !args[0] || isCallback(args[0]) ? Buffer.alloc(0) : toBuffer(args);
     if (!chunk) return original.end(...args); // Throws.
-    if (!response.headersSent) {
+    if (!this.hasHead(recording)) {
       // Node computes the length only if its own `end` writes the head.
       const isFramed = ['content-length', 'transfer-encoding', 'trailer'].some((name) => response.hasHeader(name));
       const addsLength = !isFramed && hasBody(response.statusCode) && !isInterim(response.statusCode);

@@ -20,7 +20,7 @@ import type { ServerResponse } from 'node:http';
 import { type Captured, type Claim, FOREIGN_RESPONSE, GRACE_MS, NO_RESPONSE } from '../../attempt/claim.js';
 import { nextTurn, within } from '../../support/timers.js';
 import { ignore } from '../../support/warnings.js';
-import { wrap } from '../response.js';
+import { hasBegun, wrap } from '../response.js';
 import type { EndEvents } from './end-events.js';
 import type { Tap } from './response-tap.js';
 
@@ -118,8 +118,8 @@ export class Run {
     this.handOver();
     this.handedOver = 'error';
     this.hasFailedAfterResponding ||= this.origin !== undefined;
-    if (this.response.headersSent && !this.hasEndedResponse) this.tap.fail();
-    return this.response.headersSent && this.hasEndedResponse;
+    if (hasBegun(this.response) && !this.hasEndedResponse) this.tap.fail();
+    return hasBegun(this.response) && this.hasEndedResponse;
   }
 
   /** The framework has discarded the handler's result, so no response is the handler's. */

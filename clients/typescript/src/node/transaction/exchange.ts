@@ -3,7 +3,7 @@ import type { Exchange } from '../../transaction/exchange.js';
 import type { TransactionRoute } from '../../transaction/route.js';
 import type { Run } from '../../transaction/run.js';
 import { NodeIncoming } from '../request.js';
-import { wrap } from '../response.js';
+import { hasBegun, wrap } from '../response.js';
 import { keepBody, receiveNodeBody } from '../upload.js';
 import { HeldResponse } from './held-response.js';
 
@@ -60,7 +60,7 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
    * framework may not respond at all to a client that has left.
    */
   private reportStatus(held: HeldResponse, listener: (status?: number) => void): void {
-    if (this.response.headersSent || this.hasClientLeft()) return listener();
+    if (hasBegun(this.response) || this.hasClientLeft()) return listener();
     this.response.once('close', () => listener());
     held.review((status) => void listener(status));
   }

@@ -6,7 +6,7 @@ import { type HeaderList, type HttpResponse, isStreamHeader, toGroups } from '..
 import { hasLength, isValidStatus } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import type { Run } from '../../transaction/run.js';
-import { endListeners, type HeaderMap, isCallback, notifyHandler, wrap } from '../response.js';
+import { endListeners, hasBegun, type HeaderMap, isCallback, notifyHandler, wrap } from '../response.js';
 
 type Methods = Record<'writeHead' | 'write' | 'end' | 'flushHeaders' | 'destroy', unknown>;
 type Response = ServerResponse & { [HELD]?: HeldResponse };
@@ -20,7 +20,7 @@ const flag = (name: string, read: (held: HeldResponse) => boolean): PropertyDesc
     return this[HELD] ? read(this[HELD]) : (Reflect.get(Object.getPrototypeOf(this), name, this) as boolean);
   },
 });
-const HEADERS_SENT = flag('headersSent', (held) => held.started || held.isFailing);
+const HEADERS_SENT = flag('headersSent', (held) => held.started || held.isFailing || held.isSendCalled?.() === true);
 const WRITABLE_ENDED = flag('writableEnded', (held) => held.ended || held.isFailing);
 
 export class HeldResponse {
@@ -31,6 +31,8 @@ export class HeldResponse {
    * the response appears to be sent: a handler may test that to decide whether to continue.
    */
   isFailing = false;
+  /** The getter that @fastify/express has put in place of `headersSent`. A handler may test it after Express's `send`. */
+  isSendCalled?: () => boolean;
 
   readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
@@ -85,6 +87,8 @@ export class HeldResponse {
 
     const { writeHead, write, end, flushHeaders, destroy } = response;
     this.original = { writeHead, write, end, flushHeaders, destroy };
+    const ownGetter = Object.getOwnPropertyDescriptor(response, 'headersSent')?.get;
+    if (ownGetter !== HEADERS_SENT.get) this.isSendCalled = ownGetter?.bind(response);
     response[HELD] = this;
     Object.defineProperty(response, 'headersSent', HEADERS_SENT);
     Object.defineProperty(response, 'writableEnded', WRITABLE_ENDED);
@@ -131,7 +135,7 @@ export class HeldResponse {
   reset(): void {
     const { response } = this;
     this.release();
-    if (response.headersSent) return;
+    if (hasBegun(response)) return;
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     setHeaders(response, this.outerHeaders);
     response.statusCode = this.outerStatus;
@@ -144,7 +148,7 @@ export class HeldResponse {
     const { response } = this;
     const isHandlerRunning = this.original && !this.ended;
     this.reset();
-    if (response.headersSent) return; // Other middleware has responded, for example after a timeout.
+    if (hasBegun(response)) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
     for (const [name, value] of toGroups(headers)) if (!isStreamHeader(name)) response.setHeader(name, value);
     // A response to HEAD may omit its body, whose length is then not 0.
