@@ -9,7 +9,7 @@ import type {
 } from 'fastify';
 import type { ClientBase } from 'pg';
 import type { RouteOptions } from '../http/options.js';
-import type { HeaderMap } from '../node/response.js';
+import { type HeaderMap, wrap } from '../node/response.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { TransactionRoute } from '../transaction/route.js';
 import { ifChosen, withAdapter } from './nesting.js';
@@ -43,14 +43,26 @@ const MUTATORS = ['send', 'code', 'status', 'header', 'removeHeader', 'hijack', 
  * onError hook, `send` throws, and that ends the process if Fastify itself calls it for an async handler's result.
  */
 function mute(reply: FastifyReply): () => void {
-  const original = Object.fromEntries([...MUTATORS, 'then' as const].map((name) => [name, reply[name]]));
+  const original = Object.fromEntries(MUTATORS.map((name) => [name, reply[name]]));
   const skip = () => reply;
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
-  // The reply appears sent, but a handler that awaits it must not continue before the error's real response,
-  // even if the client leaves.
-  const then = (fulfilled: () => void) => void finished(reply.raw, (error) => error || fulfilled());
-  reply.then = then;
   return () => void Object.assign(reply, original);
+}
+
+/**
+ * Makes a handler that awaits the reply wait for the real response to its error, although the reply appears sent. The
+ * response's events do not show that once the client has left, so the caller reports it with the returned function.
+ */
+function delayAwait(reply: FastifyReply, hasClientLeft: () => boolean): () => void {
+  let onResponse!: () => void;
+  const responded = new Promise<void>((resolve) => (onResponse = resolve));
+  const then = (fulfilled: () => void) => {
+    const onClose = () => void responded.then(fulfilled);
+    if (hasClientLeft()) onClose();
+    else finished(reply.raw, onClose);
+  };
+  reply.then = then;
+  return onResponse;
 }
 
 /** Adds two hooks to a route: a last preHandler that begins the transaction, and a first onError that rolls back. */
@@ -71,8 +83,11 @@ export function inTransaction(
       for (const name of Object.keys(reply.getHeaders())) reply.removeHeader(name);
       reply.headers(outerHeaders).send(error);
     };
+    /** Set after an error of the handler, which may be awaiting the reply. */
+    let onResponse: (() => void) | undefined;
     void exchange.serve(route, {
       bypass: done,
+      sent: () => onResponse?.(),
       fail(error, held) {
         request[ON_ERROR] = undefined;
         handleError(error as Error, held.outerHeaders);
@@ -82,9 +97,12 @@ export function inTransaction(
         handleError = replaceResponse;
         const onError: Protected[typeof ON_ERROR] = (error, next) => {
           const unmute = mute(reply);
+          const responded = (onResponse = delayAwait(reply, () => exchange.hasClientLeft()));
           const resume = () => {
             unmute();
+            wrap(reply.raw, 'end', (args, end) => (responded(), end(...args)));
             next();
+            if (reply.sent) responded(); // The error handler has hijacked the reply, or other code has responded.
           };
           const render = () => {
             handleError = replaceResponse;

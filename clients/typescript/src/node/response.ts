@@ -25,6 +25,9 @@ export const isHeadWritten = (response: ServerResponse): boolean =>
 /** Whether some code has begun to respond. Hooks or a buffer may still be delaying the head. */
 export const hasBegun = (response: ServerResponse): boolean => response.headersSent || isHeadWritten(response);
 
+export const markEnded = (response: ServerResponse): ServerResponse =>
+  Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
+
 export const isCallback = (argument: unknown): argument is () => void => typeof argument === 'function';
 
 /** Replaces an object's method. `wrapper` gets the arguments and the previous method, which is also returned. */

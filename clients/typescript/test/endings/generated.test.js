@@ -1,11 +1,12 @@
-// However a handler ends, the adapter adds no crash, hang or leak to the application, and a success has its row.
+// However a handler ends, and whether or not its client stays, the adapter adds no crash, hang or leak to the
+// application, and a success has its row.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { drainAttempts, transactionalPool, transactionOf } from 'pg-idempotency';
 import { count, insert, newPool, until } from '../support/database.js';
-import { listen } from '../support/protocols.js';
+import { disconnect, listen } from '../support/protocols.js';
 import { cases, generator } from '../support/random.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { APPLICATIONS } from './applications.js';
@@ -23,6 +24,8 @@ const SET_UPS = {
 };
 /** Without the adapter, no ending waits for I/O after its write, so it needs far fewer turns than this to respond. */
 const MAX_TURNS = 100;
+/** How many of a test's endings also run with a client that leaves. */
+const LEAVING = cases(5, 100);
 
 /** The request in progress. Only one runs at a time, so that a crash has a known cause. */
 let current;
@@ -34,29 +37,44 @@ const listener = (request, response) => {
 const servers = { 'HTTP/1.1': await listen(listener), 'HTTP/2': await listen(listener, true) };
 
 function handler(context) {
-  const { options, customer, ending, response, pending } = current;
+  const request = current;
+  const { options, customer, ending, response, pending, leave } = request;
   const database = options?.mode === 'transaction' ? transactionOf(context.request) : (options?.pool ?? plain);
-  current.runs++;
+  request.runs++;
   function write() {
-    const written = database.query(insert(customer));
+    const query = database.query(insert(customer));
+    const written = leave ? Promise.all([query, leave()]) : query;
     pending.push(written.catch(ignore));
     return written;
   }
   const closed = () => new Promise((resolve) => response.once('close', resolve));
-  return ending.handler({ ...context, write, closed });
+  const result = ending.handler({ ...context, write, closed });
+  request.isRunning = result instanceof Promise;
+  if (request.isRunning) result.catch(ignore).then(() => (request.isRunning = false));
+  return result;
 }
 
-/** Sends a request with a new key. Its response is undefined if it is incomplete. */
-function start(server, application, ending, options) {
+/**
+ * Sends a request with a new key. Its response is undefined if it is incomplete. A client that `leaves` disconnects
+ * during the handler's write, which is before or after the response, depending on the ending's timing.
+ */
+function start(server, application, ending, options, { leaves } = {}) {
   current = { application, ending, options, customer: randomUUID(), runs: 0, pending: [], crashes: [] };
   const headers = { 'content-type': 'application/json', 'content-length': 2, 'idempotency-key': current.customer };
   const request = server.open(headers);
   request.stream.end('{}');
+  if (leaves) current.leave = () => disconnect(request, current.response.req);
   return { ...request, retry: () => server.send(headers, '{}') };
 }
 
 async function turns(limit, isDone = () => false) {
   for (let turn = 0; turn < limit && !isDone(); turn++) await nextTurn();
+}
+
+/** Waits until the handler's writes have ended, and every connection is back in the pool. */
+async function settle({ pool }) {
+  await Promise.all(current.pending);
+  await until(() => pool.idleCount === pool.totalCount);
 }
 
 /** Returns `{ response }` of the application without the adapter, or nothing if even that crashes or hangs. */
@@ -73,6 +91,15 @@ async function observeBare(server, application, ending) {
   return hangs || current.crashes.length ? undefined : result;
 }
 
+/** Whether the handler ends without the adapter, and without a crash, if its client leaves. */
+async function endsWithoutClient(server, application, ending) {
+  start(server, application, ending, undefined, { leaves: true });
+  await until(() => current.runs);
+  await Promise.all(current.pending);
+  await turns(MAX_TURNS);
+  return !current.isRunning && !current.crashes.length;
+}
+
 /** The body of a server error may be the adapter's, and Express's error pages have stack traces. */
 const comparable = (response) => response && [response.status, response.status < 500 && response.body.split('<br>')[0]];
 
@@ -84,8 +111,7 @@ async function compare(server, application, ending, options, expected) {
   await until(() => hasResponded || current.crashes.length);
   assert.deepEqual(current.crashes, []);
   const response = await request.response;
-  await Promise.all(current.pending);
-  await until(() => options.pool.idleCount === options.pool.totalCount);
+  await settle(options);
   const rows = await count(current.customer);
   if (response?.status < 400) assert.equal(rows, 1, 'a success has its row');
   if (response?.status >= 500 && options.mode === 'transaction') assert.equal(rows, 0, 'a server error has no row');
@@ -95,6 +121,25 @@ async function compare(server, application, ending, options, expected) {
       await drainAttempts(60_000);
       assert.deepEqual([await request.retry(), current.runs], [{ ...response, replayed: true }, 1]);
     }
+  }
+  await turns(10);
+  assert.deepEqual(current.crashes, []);
+}
+
+/** Checks a request whose client leaves, and that its retry does not repeat the write. */
+async function checkWithoutClient(server, application, ending, options) {
+  const request = start(server, application, ending, options, { leaves: true });
+  await until(() => current.runs);
+  await Promise.all(current.pending);
+  await until(() => !current.isRunning || current.crashes.length).catch(() => assert.fail('it never ends'));
+  await settle(options);
+  if (!options.keyHeader) {
+    current.leave = undefined;
+    const retry = await request.retry();
+    await settle(options);
+    const rows = await count(current.customer);
+    assert(rows <= 1, 'the retry has repeated the write');
+    if (retry?.status < 400) assert.equal(rows, 1, 'a success has its row');
   }
   await turns(10);
   assert.deepEqual(current.crashes, []);
@@ -140,10 +185,15 @@ for (const framework of FRAMEWORKS) {
             compared++;
             const isAmbiguous = ending.isAmbiguous || (ending.resolvesEarly && racing.includes(variant));
             const expected = isAmbiguous ? undefined : bare.response;
-            for (const [name, options] of Object.entries(SET_UPS)) {
-              await compare(servers[protocol], applications[name], ending, options, expected).catch((error) =>
-                failures.push(`${name}: the handler ${ending.name}: ${error.message}`),
-              );
+            const checks = { stays: compare };
+            if (compared <= LEAVING && (await endsWithoutClient(servers[protocol], applications.bare, ending)))
+              checks.leaves = checkWithoutClient;
+            for (const [client, check] of Object.entries(checks)) {
+              for (const [name, options] of Object.entries(SET_UPS)) {
+                await check(servers[protocol], applications[name], ending, options, expected).catch((error) =>
+                  failures.push(`${name}: the client ${client}, and the handler ${ending.name}: ${error.message}`),
+                );
+              }
             }
           }
           assert(compared > 0);

@@ -123,6 +123,12 @@ const RETURNED = {
   'returns a value that fails to serialize': () => ({ id: 1n }),
 };
 
+/** Both make an async handler wait for the end of its response. */
+const AWAITS_REPLY = {
+  'returns the reply': ({ reply }) => reply,
+  'awaits the reply and returns a value': async ({ reply }) => (await reply, { id: 3 }),
+};
+
 const RESPONSES = {
   'returns a value': () => Response.json({ id: 1 }, { status: 201 }),
   'returns no body': () => new Response(null, { status: 204 }),
@@ -137,7 +143,7 @@ export const ENDINGS = {
   express: combine(ON_EXPRESS),
   fastify: combine({
     ...ON_FASTIFY,
-    endsAfterAction: { 'returns a value': RETURNED['returns a value'], 'returns the reply': ({ reply }) => reply },
+    endsAfterAction: { 'returns a value': RETURNED['returns a value'], ...AWAITS_REPLY },
     results: {
       ...RETURNED,
       'returns an error': () => failure(404),
@@ -163,5 +169,5 @@ export const ENDINGS = {
     ambiguousActions: { pipes: ON_EXPRESS.actions.pipes },
     results: RETURNED,
   }),
-  'nestjs on fastify': combine({ ...ON_FASTIFY, results: RETURNED }),
+  'nestjs on fastify': combine({ ...ON_FASTIFY, endsAfterAction: AWAITS_REPLY, results: RETURNED }),
 };

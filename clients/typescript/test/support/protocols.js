@@ -5,6 +5,8 @@ import * as http2 from 'node:http2';
 import { atEnd } from './database.js';
 
 const ignore = () => {};
+/** An HTTP/2 server closes a session that resets about 1,000 streams in quick succession. */
+const MAX_CANCELS_PER_SESSION = 200;
 
 /**
  * Serves `listener`. `open(headers)` starts a POST, and returns its writable `stream`, `cancel()`, and the promise
@@ -14,10 +16,16 @@ export async function listen(listener, isHttp2) {
   const server = (isHttp2 ? http2 : http).createServer(listener).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `http://127.0.0.1:${server.address().port}/`;
-  const session = isHttp2 && http2.connect(url);
+  let session = isHttp2 && http2.connect(url);
+  let cancels = 0;
   atEnd(() => (session ? (session.destroy(), server.close()) : server.close().closeAllConnections()));
 
   function open(headers) {
+    if (session && cancels >= MAX_CANCELS_PER_SESSION) {
+      session.close();
+      session = http2.connect(url);
+      cancels = 0;
+    }
     const client = new AbortController();
     const { signal } = client;
     const stream = session
@@ -38,7 +46,7 @@ export async function listen(listener, isHttp2) {
       });
     });
     stream.flushHeaders?.();
-    return { stream, response, cancel: () => client.abort() };
+    return { stream, response, cancel: () => (cancels++, client.abort()) };
   }
 
   function send(headers, body) {
@@ -48,4 +56,11 @@ export async function listen(listener, isHttp2) {
   }
 
   return { open, send };
+}
+
+/** Cancels a request of `open`, and waits until the server has noticed. An adapter may hide the response's events. */
+export function disconnect({ cancel }, incoming) {
+  const closed = new Promise((resolve) => (incoming.stream ?? incoming.socket).once('close', resolve));
+  cancel();
+  return closed;
 }

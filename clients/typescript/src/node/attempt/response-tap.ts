@@ -9,7 +9,7 @@ import { endsEarly, type HeaderList, type HttpResponse, toGroups, toList } from 
 import { hasBody, isInterim } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import { ignore } from '../../support/warnings.js';
-import { hasBegun, isCallback, isHeadWritten, type Method, wrap } from '../response.js';
+import { hasBegun, isCallback, isHeadWritten, markEnded, type Method, wrap } from '../response.js';
 
 type Methods = Record<'writeHead' | 'write' | 'end', Method>;
 type Tapped = ServerResponse & { [TAP]?: Tap };
@@ -216,9 +216,6 @@ export class Tap {
     return [...toList(this.response.getHeaders()).filter(isKept), ...passed];
   }
 }
-
-const markEnded = (response: ServerResponse) =>
-  Object.defineProperty(response, 'writableEnded', { value: true, configurable: true });
 
 /** Copies the chunk, because its writer may reuse the buffer. Returns undefined for a value that Node rejects. */
 function toBuffer([data, encoding]: unknown[]): Buffer | undefined {

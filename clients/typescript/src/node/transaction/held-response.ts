@@ -6,7 +6,7 @@ import { type HeaderList, type HttpResponse, isStreamHeader, toGroups } from '..
 import { hasLength, isValidStatus } from '../../http/status.js';
 import { inNextTurn } from '../../support/timers.js';
 import type { Run } from '../../transaction/run.js';
-import { endListeners, hasBegun, type HeaderMap, isCallback, notifyHandler, wrap } from '../response.js';
+import { endListeners, hasBegun, type HeaderMap, isCallback, markEnded, notifyHandler, wrap } from '../response.js';
 
 type Methods = Record<'writeHead' | 'write' | 'end' | 'flushHeaders' | 'destroy', unknown>;
 type Response = ServerResponse & { [HELD]?: HeldResponse };
@@ -157,6 +157,8 @@ export class HeldResponse {
     if (statusMessage) response.writeHead(status, statusMessage);
     else response.writeHead(status);
     response.end(body);
+    // HTTP/2 ignores `end` if the client has left, so a handler that later awaits Fastify's reply would never continue.
+    if (response.req?.aborted) markEnded(response);
     if (isHandlerRunning) this.mute();
   }
 

@@ -1,0 +1,100 @@
+// In transaction mode, a Fastify handler that awaits its reply continues although its client has left, so that it can
+// release a lock. It must not continue before its error has a response.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { describe, test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import Fastify from 'fastify';
+import { transactionalPool } from 'pg-idempotency';
+import { idempotency } from 'pg-idempotency/fastify';
+import { insert, newPool, until } from '../support/database.js';
+import { disconnect, listen } from '../support/protocols.js';
+
+const pool = transactionalPool(newPool());
+const notFound = () => Object.assign(new Error('no such order'), { statusCode: 404 });
+
+/**
+ * Sends one request, and waits until `handler` has ended. The handler and the hook `onError` get `leave`, which
+ * disconnects the client. `served` resolves when the transaction has ended.
+ */
+async function runToEnd(isHttp2, handler, { onError, errorHandler, ...options } = {}) {
+  let client, onOutcome, hasEnded;
+  const served = new Promise((resolve) => (onOutcome = resolve));
+  const contextOf = (request, reply) => ({ reply, served, leave: () => disconnect(client, request.raw) });
+  const idempotent = idempotency({ pool, scope: randomUUID, mode: 'transaction', log() {}, onOutcome, ...options });
+  const hooks = { errorHandler, onError: async (request, reply) => onError?.(contextOf(request, reply)) };
+  const app = Fastify({ http2: isHttp2 }).post('/', idempotent(hooks), async (request, reply) => {
+    await pool.query(insert('ada'));
+    await handler(contextOf(request, reply));
+    hasEnded = true;
+    return 'too late';
+  });
+  await app.ready();
+  client = (await listen(app.routing, isHttp2)).open({ 'idempotency-key': 'k', 'content-length': 0 });
+  client.stream.end();
+  await until(() => hasEnded);
+}
+
+for (const isHttp2 of [false, true]) {
+  describe(isHttp2 ? 'HTTP/2' : 'HTTP/1.1', () => {
+    for (const [name, options] of Object.entries({
+      'after a rollback': {},
+      'with keepCommittedWrites': { keepCommittedWrites: true },
+    })) {
+      test(`the handler continues when its error has a response, ${name}`, async () => {
+        const events = [];
+        async function errorHandler(error) {
+          await nextTurn();
+          events.push('error handler ends');
+          return error.message;
+        }
+        async function handler({ reply, leave }) {
+          await leave();
+          await reply.send(notFound());
+          events.push('handler continues');
+        }
+        await runToEnd(isHttp2, handler, { errorHandler, ...options });
+        assert.deepEqual(events, ['error handler ends', 'handler continues']);
+      });
+    }
+
+    test('the handler continues when the adapter has responded to a deadlock', async () => {
+      let isSent;
+      await runToEnd(isHttp2, async ({ reply, leave }) => {
+        await leave();
+        await pool.query("SELECT fail('40P01')").catch((error) => reply.send(error));
+        isSent = reply.sent;
+      });
+      assert.equal(isSent, true);
+    });
+
+    test('the handler continues after an onError hook during which the client leaves', async () => {
+      const events = [];
+      async function onError({ leave }) {
+        await leave();
+        await nextTurn();
+        events.push('hook ends');
+      }
+      async function handler({ reply }) {
+        await reply.send(notFound());
+        events.push('handler continues');
+      }
+      await runToEnd(isHttp2, handler, { onError });
+      assert.deepEqual(events, ['hook ends', 'handler continues']);
+    });
+
+    test('the handler can await a success after the client has left during the transaction', async () => {
+      let outcome;
+      await runToEnd(isHttp2, async ({ reply, leave, served }) => {
+        const client = await pool.connect(); // COMMIT waits for its release.
+        reply.send('done');
+        await leave();
+        client.release();
+        ({ outcome } = await served);
+        await nextTurn();
+        await reply;
+      });
+      assert.equal(outcome, 'executed');
+    });
+  });
+}
