@@ -159,9 +159,15 @@ export async function fingerprint(
   return result;
 }
 
-/** Whether the whole body has been received. With HTTP/2, `complete` stays false until the body has been consumed. */
-export const hasArrived = (request: IncomingMessage & { stream?: { readableEnded?: boolean } }): boolean =>
-  request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
+type Arriving = IncomingMessage & { stream?: { readableEnded?: boolean }; _readableState?: { ended?: boolean } };
+
+/** Whether the whole body has been received, even if some of it has not been read. */
+export function hasArrived(request: Arriving): boolean {
+  // The request of Fastify's inject() is a plain stream. Its `end` event comes too late to put the body back.
+  if (request.complete === undefined) return request._readableState?.ended === true;
+  // With HTTP/2, `complete` stays false until the body has been consumed.
+  return request.complete || (request.httpVersionMajor === 2 && request.stream?.readableEnded === true);
+}
 
 function toBuffer(stream: Readable, data: Uint8Array | string): Buffer {
   if (typeof data === 'string') return Buffer.from(data, stream.readableEncoding ?? undefined);

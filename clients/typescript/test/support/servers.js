@@ -158,12 +158,12 @@ const ALL = {
 /** The run on the oldest versions covers the frameworks that are peer dependencies. */
 export const FRAMEWORKS = process.env.OLDEST ? ['express', 'fastify'] : Object.keys(ALL);
 
-/** Starts a server, and returns a function that sends a request to it. */
+/** Starts a server, and returns a function that sends a request to it. Its `origin` is for other clients. */
 export async function serve(framework, handler, options, extras = {}) {
   const server = await ALL[framework](async (context) => handler(context), options, { hook() {}, ...extras });
   if (!server.listening) await once(server, 'listening');
   atEnd(() => server.close().closeAllConnections());
-  return async ({ key, method = 'POST', headers, body = method === 'POST' ? '{}' : undefined, signal } = {}) => {
+  const send = async ({ key, method = 'POST', headers, body = method === 'POST' ? '{}' : undefined, signal } = {}) => {
     const all = {
       ...(body && { 'content-type': 'application/json' }),
       ...(key && { 'idempotency-key': key }),
@@ -184,4 +184,5 @@ export async function serve(framework, handler, options, extras = {}) {
       reason: /problem/.test(response.headers['content-type']) ? JSON.parse(bytes).error.code.slice(12) : undefined,
     };
   };
+  return Object.assign(send, { origin: `http://127.0.0.1:${server.address().port}` });
 }
