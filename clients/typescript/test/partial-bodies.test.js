@@ -244,6 +244,27 @@ for (const mode of ['transaction', 'attempt']) {
       assert.equal(await post(FIVE), 500);
     });
 
+    /** Reads the whole body before it returns, so that the adapter's hook on the route is too late to see it. */
+    async function decompress(_request, _reply, body) {
+      const compressed = await buffer(body);
+      return Object.assign(Readable.from([gunzipSync(compressed)]), { receivedEncodedLength: compressed.length });
+    }
+
+    test('fastify: a body that the hook has decompressed is rejected', async () => {
+      const { post, logged } = await deploy(mode, withHook, decompress);
+      assert.equal(await post(gzipSync(FIVE), { 'content-encoding': 'gzip' }), 500);
+      assert.match(logged[0], ALREADY_READ);
+    });
+
+    test('fastify: with captureBody before it, the hook can decompress the body', async () => {
+      const prepare = (app) => app.addHook('preParsing', fastify.captureBody).addHook('preParsing', decompress);
+      const { post } = await deploy(mode, (options, _, handle) => withFastify(options, prepare, handle));
+      const postCompressed = (body) => post(gzipSync(body), { 'content-encoding': 'gzip' });
+      assert.equal(await postCompressed(FIVE), FIVE);
+      assert.equal(await postCompressed(FIVE), `replayed ${FIVE}`);
+      assert.equal(await postCompressed(NINE), 422);
+    });
+
     test('fastify: the hook can keep the body in rawBody, and pass on null', async () => {
       const prepare = (app) =>
         app
