@@ -7,7 +7,8 @@ import type { RouteOptions } from '../http/options.js';
 import { ignore } from '../support/warnings.js';
 import { shortBodyWarning, relay, substitute } from '../web/attempt.js';
 import { toResponse } from '../web/response.js';
-import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
+import { outerHeadersOf, setResponse } from './context.js';
+import { honoFingerprint } from './request.js';
 import { patternOf } from './routes.js';
 
 const INSTALL = 'add app.use(captureResponse) before all other middleware';

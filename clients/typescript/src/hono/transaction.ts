@@ -7,7 +7,8 @@ import { TransactionRoute } from '../transaction/route.js';
 import type { Run } from '../transaction/run.js';
 import { toResponse } from '../web/response.js';
 import { WebExchange } from '../web/transaction.js';
-import { honoFingerprint, outerHeadersOf, setResponse } from './context.js';
+import { outerHeadersOf, setResponse } from './context.js';
+import { honoFingerprint } from './request.js';
 import { patternOf } from './routes.js';
 
 const WATCH = Symbol('error watch');

@@ -1,7 +1,5 @@
 // The body and the fingerprint of a Fetch API request.
-import type { IncomingMessage } from 'node:http';
 import { bodyDigest } from '../http/fingerprint/body.js';
-import { isCut } from '../http/fingerprint/cut.js';
 import {
   alreadyReadError,
   type Fingerprint,
@@ -11,6 +9,7 @@ import {
 } from '../http/fingerprint/request.js';
 import { MAX_REQUEST_BYTES } from '../http/options.js';
 import { ignore } from '../support/warnings.js';
+import { type FindIncoming, requireWholeBody } from './whole-body.js';
 
 const clones = new WeakMap<Request, Request[]>();
 
@@ -21,11 +20,11 @@ export function cloneBody(request: Request): ReadableStream<Uint8Array> | null {
   return clone.body;
 }
 
-/** Reads a clone of the request, so that the handler can still read the body. `incoming` is Node's own request. */
+/** Reads a clone of the request, so that the handler can still read the body. */
 export async function webFingerprint(
   request: Request,
   maxRequestBytes = MAX_REQUEST_BYTES,
-  incoming?: IncomingMessage,
+  findIncoming?: FindIncoming,
 ): Promise<Fingerprint> {
   if (request.bodyUsed)
     throw alreadyReadError('let earlier code, such as a signature check, read request.clone() instead');
@@ -43,48 +42,9 @@ export async function webFingerprint(
     throw incompleteError(cause);
   });
   if (!fits) throw tooLargeError(maxRequestBytes);
-  if (body && size !== declared) requireWholeBody(request, size, declared, incoming);
+  if (body && size !== declared) requireWholeBody(request, size, declared, findIncoming);
   const { pathname, search } = new URL(request.url);
   return toFingerprint(request.method, pathname + search, await digest.finish());
-}
-
-/**
- * Throws if a body that has ended normally lacks bytes. A server can present it that way after a disconnect, or after
- * other code has read Node's own request. A short body alone proves nothing, because middleware may have rewritten it.
- */
-function requireWholeBody(request: Request, size: number, declared: number, incoming?: IncomingMessage): void {
-  const source = sourceOf(request);
-  // An application can dispatch its own request with the same environment, as Hono's methodOverride does. Unless that
-  // request lacks declared bytes, the state of Node's request says nothing about its body.
-  if (incoming && !(size < declared) && !mayStandFor(request, incoming)) incoming = undefined;
-  incoming ??= source;
-  const isShort = size < declared || (!size && request.headers.has('transfer-encoding'));
-  if (incoming ? isCut(incoming) : isShort && request.signal.aborted) throw incompleteError();
-  // Hono's server prefers a platform's `rawBody`, which is decompressed.
-  if (source && Buffer.isBuffer(source.rawBody)) return;
-  const hasLostAll = !size && (declared > 0 || incoming?.readableDidRead);
-  if (hasLostAll || (source && size < declared)) {
-    throw alreadyReadError(
-      "let earlier code read request.clone() instead of Node's own request, such as c.env.incoming",
-    );
-  }
-}
-
-/**
- * Whether the request can have the body of Node's request. One that is forwarded to another route keeps the headers of
- * the body, and one whose headers middleware has changed keeps its method and the end of its path.
- */
-function mayStandFor({ method, url, headers }: Request, incoming: IncomingMessage): boolean {
-  const isKept = (name: string) => (headers.get(name) ?? undefined) === incoming.headers[name];
-  if (isKept('content-type') && isKept('content-length')) return true;
-  return method === incoming.method && (incoming.url ?? '').split('?')[0].endsWith(new URL(url).pathname);
-}
-
-/** Returns the Node request from which an unmodified request of Hono's server reads. It is kept under a symbol. */
-function sourceOf(request: Request): (IncomingMessage & { rawBody?: unknown }) | undefined {
-  return Object.getOwnPropertySymbols(request)
-    .map((symbol) => Reflect.get(request, symbol) as IncomingMessage | undefined)
-    .find((member) => member?.httpVersionMajor);
 }
 
 /**
