@@ -1,21 +1,18 @@
 // The core functions on a Prisma client.
 import assert from 'node:assert/strict';
-import { AsyncLocalStorage } from 'node:async_hooks';
 import { spawnSync } from 'node:child_process';
-import { randomUUID } from 'node:crypto';
 import { createRequire } from 'node:module';
-import { test } from 'node:test';
+import { before, describe, test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { attempt, consume, once, purge, setRetention } from 'pg-idempotency';
 import { problem } from 'pg-idempotency/http';
 import { reset } from 'pg-idempotency/testing';
-import { admin, atEnd, connection, count, items, newPool, select, until } from '../support/database.js';
+import { admin, connection, count, items, select, until } from '../support/database.js';
 import { Prisma, PrismaClient } from './prisma/client/index.js';
+import { DUPLICATE, fixture, prisma, PROCESSED, transactionOptions } from './prisma/support.js';
 
-// The schema has a model named Transaction, so the client has a member with the name of a Driver's method.
-const transactionOptions = { maxWait: 60_000, timeout: 60_000 };
-const prisma = new PrismaClient({ adapter: new PrismaPg(connection), transactionOptions });
-atEnd(() => prisma.$disconnect());
+/** The functions of `fixture` that call `once` and `consume`. */
+const CALLS = { 'once()': 'run', 'consume()': 'deliver' };
 
 const never = () => assert.fail('the callback must not run');
 const sessions = (condition) =>
@@ -34,65 +31,95 @@ async function whileLocked(work) {
   }
 }
 
-function fixture() {
-  const customer = randomUUID();
-  const write = (tx, item = '') => tx.orders.create({ data: { customer, item } });
-  return {
-    customer,
-    write,
-    // Prisma sends a SELECT, and then an INSERT.
-    upsert: (tx) => tx.orders.upsert({ where: { id: -1 }, create: { customer, item: '' }, update: {} }),
-    writeAndFail: (tx) => write(tx).then(() => Promise.reject(new RangeError())),
-    run: (fn, db = prisma, options = {}) => once(db, customer, 'order:v1', 'k', { item: 'lamp' }, fn, options),
-    deliver: (fn, db = prisma, options = {}) => consume(db, customer, 'm', { item: 'lamp' }, fn, options),
-  };
-}
-
 for (const [kind, db] of Object.entries({ client: prisma, 'extended client': prisma.$extends({}) })) {
-  test(`${kind}: a failed callback frees the key, and a retry replays`, async () => {
-    const { customer, write, writeAndFail, run, deliver } = fixture();
+  test(`${kind}: a failed callback of once() frees the key, and a retry of the next call replays`, async () => {
+    const { customer, write, writeAndFail, run } = fixture();
     await assert.rejects(run(writeAndFail, db), RangeError);
-    await assert.rejects(deliver(writeAndFail, db), RangeError);
     assert.equal(await count(customer), 0);
     const first = await run(write, db);
-    assert.deepEqual([first.replayed, first.response.customer], [false, customer]);
+    assert.equal(first.replayed, false);
+    assert.equal(first.response.customer, customer);
     assert.deepEqual(await run(never, db, { durableReplays: true }), { ...first, replayed: true });
-    assert.deepEqual([await deliver(write, db), await deliver(never, db, { durableReplays: true })], [true, false]);
-    assert.equal(await count(customer), 2);
+    assert.equal(await count(customer), 1);
+  });
+
+  test(`${kind}: a failed callback of consume() frees the ID, and a duplicate of the next call is skipped`, async () => {
+    const { customer, write, writeAndFail, deliver } = fixture();
+    await assert.rejects(deliver(writeAndFail, db), RangeError);
+    assert.equal(await count(customer), 0);
+    assert.equal(await deliver(write, db), PROCESSED);
+    assert.equal(await deliver(never, db, { durableReplays: true }), DUPLICATE);
+    assert.equal(await count(customer), 1);
   });
 }
 
-test('concurrent duplicates wait for the first call', async () => {
-  const { customer, write, run, deliver } = fixture();
+/** Makes three concurrent calls. The callback that runs writes once the other two calls are waiting. */
+function thrice(call, write) {
   async function writeWhenOthersWait(tx) {
     await until(async () => (await waiters()) === 2);
     return write(tx);
   }
-  const thrice = (call) => Promise.all([1, 2, 3].map(() => call(writeWhenOthersWait)));
-  assert.deepEqual((await thrice(deliver)).sort(), [false, false, true]);
-  assert.deepEqual((await thrice(run)).map(({ replayed }) => replayed).sort(), [false, true, true]);
-  assert.equal(await count(customer), 2);
+  return Promise.all([1, 2, 3].map(() => call(writeWhenOthersWait)));
+}
+
+test('concurrent duplicates of once() wait for the first call', async () => {
+  const { customer, write, run } = fixture();
+  const kinds = (await thrice(run, write)).map(({ replayed }) => (replayed ? 'replayed' : 'executed'));
+  assert.deepEqual(kinds.sort(), ['executed', 'replayed', 'replayed']);
+  assert.equal(await count(customer), 1);
 });
 
-test('errors are translated', async () => {
-  const { customer, run, deliver } = fixture();
-  const isInProgress = (call) => assert.rejects(call(never, prisma, { waitTimeoutMs: 0 }), { name: 'InProgressError' });
-  await run(() => isInProgress(run));
-  await deliver(() => isInProgress(deliver));
-  await assert.rejects(consume(prisma, customer, 'm', {}, never), { name: 'RequestMismatchError' });
-  await assert.rejects(once(prisma, customer, 'order:v1', 'k', { item: 'desk' }, never), (error) => {
-    assert.deepEqual([error.name, problem(error).status], ['RequestMismatchError', 422]);
-    assert.equal(error.message, 'idempotency key reused with different request');
-    return /Differing paths: \/item/.test(error.cause.detail);
+test('concurrent duplicates of consume() wait for the first call', async () => {
+  const { customer, write, deliver } = fixture();
+  assert.deepEqual((await thrice(deliver, write)).sort(), [DUPLICATE, DUPLICATE, PROCESSED]);
+  assert.equal(await count(customer), 1);
+});
+
+describe('errors are translated', () => {
+  for (const [name, member] of Object.entries(CALLS)) {
+    test(`${name}: the key is in progress`, async () => {
+      const call = fixture()[member];
+      await call(() => assert.rejects(call(never, prisma, { waitTimeoutMs: 0 }), { name: 'InProgressError' }));
+    });
+  }
+
+  test('consume(): the payload differs', async () => {
+    const { customer, write, deliver } = fixture();
+    await deliver(write);
+    await assert.rejects(consume(prisma, customer, 'm', {}, never), { name: 'RequestMismatchError' });
   });
-  for (const id of ['', undefined]) {
-    await assert.rejects(consume(prisma, customer, id, {}, never), { name: 'InvalidArgumentError' });
+
+  test('once(): the request differs', async () => {
+    const { customer, write, run } = fixture();
+    await run(write);
+    await assert.rejects(once(prisma, customer, 'order:v1', 'k', { item: 'desk' }, never), (error) => {
+      assert.equal(error.name, 'RequestMismatchError');
+      assert.equal(problem(error).status, 422);
+      assert.equal(error.message, 'idempotency key reused with different request');
+      assert.match(error.cause.detail, /Differing paths: \/item/);
+      return true;
+    });
+  });
+
+  for (const [kind, id] of Object.entries({ empty: '', missing: undefined })) {
+    test(`the ID is ${kind}`, async () => {
+      await assert.rejects(consume(prisma, fixture().customer, id, {}, never), { name: 'InvalidArgumentError' });
+    });
   }
+
   for (const schema of ['missing', 'public']) {
-    await assert.rejects(run(never, prisma, { schema }), { name: 'ConfigurationError', message: /installSql/ });
+    test(`the schema "${schema}" has no installation`, async () => {
+      const expected = { name: 'ConfigurationError', message: /installSql/ };
+      await assert.rejects(fixture().run(never, prisma, { schema }), expected);
+    });
   }
-  await assert.rejects(consume(prisma, customer, 'nul', '\0', never), (error) => {
-    return error instanceof Prisma.PrismaClientKnownRequestError && problem(error, () => {}).status === 400;
+});
+
+test("a payload that PostgreSQL rejects keeps Prisma's error, for which problem() returns 400", async () => {
+  await assert.rejects(consume(prisma, fixture().customer, 'nul', '\0', never), (error) => {
+    assert(error instanceof Prisma.PrismaClientKnownRequestError);
+    assert.equal(problem(error, () => {}).status, 400);
+    return true;
   });
 });
 
@@ -103,26 +130,32 @@ test("the errors of Prisma's former query engine are translated", async () => {
   await assert.rejects(fixture().run(never, client), { name: 'RequestMismatchError', message: 'reused' });
 });
 
-test("the callback's database error passes through, and commits nothing even if it is caught", async () => {
-  const { customer, write, run, deliver } = fixture();
-  const duplicate = async (tx) => tx.orders.create({ data: await write(tx) });
-  for (const call of [run, deliver]) {
-    await assert.rejects(call(duplicate), { code: 'P2002' });
-    await assert.rejects(
-      call((tx) => duplicate(tx).catch(() => {})),
-      /25P02/,
-    );
-    await assert.rejects(call((tx) => write(tx, 'commit fails')));
-    await call(write);
+const insertTwice = async (tx, write) => tx.orders.create({ data: await write(tx) });
+
+for (const [name, member] of Object.entries(CALLS)) {
+  for (const [kind, { fail, expected }] of Object.entries({
+    "the callback's database error": { fail: insertTwice, expected: { code: 'P2002' } },
+    'a database error that the callback catches': {
+      fail: (tx, write) => insertTwice(tx, write).catch(() => {}),
+      expected: /25P02/,
+    },
+    'a failed COMMIT': { fail: (tx, write) => write(tx, 'commit fails'), expected: Error },
+  })) {
+    test(`${name}: ${kind} fails the call, commits nothing, and frees the key`, async () => {
+      const { customer, write, [member]: call } = fixture();
+      const failing = call((tx) => fail(tx, write));
+      await assert.rejects(failing, expected);
+      await call(write);
+      assert.equal(await count(customer), 1);
+    });
   }
-  assert.equal(await count(customer), 2);
-});
+}
 
 test('an ID is the same key as with node-postgres', async () => {
   const { customer } = fixture();
   for (const id of ['2026-01-02T03:04:05.000Z', '{"a": 1}', 7, 2n ** 60n, Buffer.from('é')]) {
-    assert.equal(await consume(prisma, customer, id, null, () => {}), true);
-    assert.equal(await consume(admin, customer, id, null, never), false);
+    assert.equal(await consume(prisma, customer, id, null, () => {}), PROCESSED);
+    assert.equal(await consume(admin, customer, id, null, never), DUPLICATE);
   }
 });
 
@@ -137,7 +170,8 @@ test("the client's timeout ends neither a blocked operation nor a waiting duplic
     results.catch(() => (hasEnded = true));
     return until(async () => hasEnded || (await waiters()) === 2);
   });
-  assert.deepEqual([(await results).sort(), await count(customer)], [[false, true], 1]);
+  assert.deepEqual((await results).sort(), [DUPLICATE, PROCESSED]);
+  assert.equal(await count(customer), 1);
 });
 
 test('a callback that waits for the exhausted pool is rolled back at the time limit', async (t) => {
@@ -155,139 +189,18 @@ test('a callback that waits for the exhausted pool is rolled back at the time li
   timers.mock.calls.findLast((call) => call.arguments[1] === 60_000).arguments[0]();
   await assert.rejects(stalled, /more than 60 seconds/);
   await assert.rejects(lateWrite, { code: 'P2028' });
-  assert.deepEqual([await count(customer), await deliver(write, small)], [0, true]);
-});
-
-/** A proxy that looks like `client`, and forwards to the transaction that `current` returns, if any. */
-const forwarding = (client, current, $transaction) =>
-  new Proxy(client, {
-    get: (_, name) => (name === '$transaction' ? $transaction : (current()?.[name] ?? client[name])),
-  });
-
-/** An application's proxy, which keeps the transaction in the asynchronous context. `nest` runs the inner ones. */
-function ambient(client, nest) {
-  const storage = new AsyncLocalStorage();
-  const current = () => storage.getStore();
-  return forwarding(client, current, (work, options) => {
-    const run = (tx) => storage.run(tx, work, tx);
-    return current() ? nest(current(), run) : client.$transaction(run, options);
-  });
-}
-
-const join = (tx, work) => work(tx);
-const nest = (tx, work) => tx.$transaction(work);
-/** A proxy that always forwards to one transaction. */
-const bound = (client, tx, run) =>
-  forwarding(
-    client,
-    () => tx,
-    (work) => run(tx, work),
-  );
-const inside = (proxy, call) => proxy.$transaction(() => call(proxy));
-
-for (const [kind, callOn] of Object.entries({
-  client: (client, call) => call(client),
-  'ambient proxy': (client, call) => call(ambient(client, nest)),
-  'ambient proxy that nests': (client, call) => inside(ambient(client, nest), call),
-  'ambient proxy that joins': (client, call) => inside(ambient(client, join), call),
-  'bound proxy that joins': (client, call) => client.$transaction((tx) => call(bound(client, tx, join))),
-})) {
-  test(`${kind}: a nested transaction that returns during the rollback commits nothing`, async (t) => {
-    const pool = newPool({ max: 1 });
-    let resume;
-    pool.on('connect', (client) => {
-      const query = client.query.bind(client);
-      client.query = (config, ...rest) => {
-        if (config.text?.startsWith('ROLLBACK TO')) resume();
-        return query(config, ...rest);
-      };
-    });
-    const watched = new PrismaClient({ adapter: new PrismaPg(pool), transactionOptions });
-    t.after(() => watched.$disconnect());
-    const { customer, write, deliver } = fixture();
-    let nested;
-    async function fail(tx) {
-      await write(tx);
-      nested = tx.$transaction(() => new Promise((resolve) => (resume = resolve))).catch(() => {});
-      await until(() => resume);
-      throw new RangeError();
-    }
-    await assert.rejects(
-      callOn(watched, (db) => deliver(fail, db)),
-      RangeError,
-    );
-    await nested;
-    assert.deepEqual([await count(customer), await deliver(write, watched), await count(customer)], [0, true, 1]);
-  });
-}
-
-for (const [kind, inTransaction] of Object.entries({
-  ambient: (work, proxy = ambient(prisma, join)) => proxy.$transaction((tx) => work(tx, proxy)),
-  bound: (work) => prisma.$transaction((tx) => work(tx, bound(prisma, tx, join))),
-  // As if a branch of the callback had reacted to the abort at once.
-  'eagerly recovering': (work) => {
-    const recover = (tx, run) => run(tx).finally(() => tx.$executeRaw`ROLLBACK TO late`.catch(() => {}));
-    return prisma.$transaction((tx) => work(tx, bound(prisma, tx, recover)));
-  },
-})) {
-  test(`${kind} proxy that joins: nothing commits if a failed callback's savepoint is rolled back`, async () => {
-    const { customer, writeAndFail, deliver } = fixture();
-    const fail = (tx) => writeAndFail(tx).finally(() => tx.$executeRaw`SAVEPOINT late`);
-    await inTransaction(async (tx, proxy) => {
-      await assert.rejects(deliver(fail, proxy), RangeError);
-      await tx.$executeRaw`ROLLBACK TO late`.catch(() => {});
-    });
-    assert.equal(await count(customer), 0);
-  });
-}
-
-/** Runs `work` as a test library's `$transaction` does. */
-async function inSavepoint(tx, work) {
-  await tx.$executeRaw`SAVEPOINT test`;
-  return work(tx).catch((error) => tx.$executeRaw`ROLLBACK TO test`.then(() => Promise.reject(error)));
-}
-
-test("a failed callback keeps the transaction to which a test's proxy forwards", async () => {
-  const { customer, write, writeAndFail, run, deliver } = fixture();
-  const send = (record, db) => attempt(db, customer, 'mail:v1', record.name, {}, () => '', { record });
-  const rolledBack = prisma.$transaction(async (tx) => {
-    await tx.$executeRaw`SET LOCAL idempotency.transactional_tests = on`;
-    const proxy = bound(prisma, tx, inSavepoint);
-    await write(proxy);
-    for (const call of [run, deliver, send]) {
-      await assert.rejects(call(writeAndFail, proxy), RangeError);
-      await call(write, proxy);
-    }
-    assert.equal(await proxy.orders.count({ where: { customer } }), 4);
-    throw new Error('the test has ended');
-  });
-  await assert.rejects(rolledBack, { message: 'the test has ended' });
   assert.equal(await count(customer), 0);
-});
-
-test('a proxy that retries the failed callback commits the second run', async () => {
-  const { customer, write, writeAndFail, deliver } = fixture();
-  const runs = [writeAndFail, write];
-  const retrying = (tx, work) => inSavepoint(tx, work).catch(() => inSavepoint(tx, work));
-  await prisma.$transaction((tx) => deliver((db) => runs.shift()(db), bound(prisma, tx, retrying)));
-  assert.equal(await count(customer), 1);
-});
-
-test("without Prisma's private symbols, a failed callback ends the transaction of a test's proxy", async () => {
-  const { customer, writeAndFail, deliver } = fixture();
-  const get = (target, name) => (typeof name === 'symbol' ? assert.fail('only strings') : target[name]);
-  await prisma.$transaction(async (tx) => {
-    await assert.rejects(deliver(writeAndFail, new Proxy(bound(prisma, tx, inSavepoint), { get })), /3B001/);
-  });
-  assert.equal(await count(customer), 0);
+  assert.equal(await deliver(write, small), PROCESSED);
 });
 
 test('a failure ends although an extension swallows errors', async () => {
+  const maxSwallowed = 50;
   let queries = 0;
-  const $allOperations = ({ args, query }) => (++queries < 50 ? query(args).catch(() => {}) : query(args));
+  const $allOperations = ({ args, query }) => (++queries < maxSwallowed ? query(args).catch(() => {}) : query(args));
   const { customer, writeAndFail, deliver } = fixture();
   await assert.rejects(deliver(writeAndFail, prisma.$extends({ query: { $allOperations } })), RangeError);
-  assert.deepEqual([queries < 50, await count(customer)], [true, 0]);
+  assert(queries < maxSwallowed, 'the call has ended while errors were still swallowed');
+  assert.equal(await count(customer), 0);
 });
 
 const missing = (tx) => tx.orders.update({ where: { id: -1 }, data: { item: '' } });
@@ -315,30 +228,45 @@ for (const [when, { isJoined, beforeFailure }] of Object.entries({
     await Promise.all([result, operation]);
     assert.equal(await count(customer), 0);
     assert.match((await operation).message, /transaction is aborted/);
-    assert.deepEqual([await deliver(upsert), await count(customer)], [true, 1]);
+    assert.equal(await deliver(upsert), PROCESSED);
+    assert.equal(await count(customer), 1);
   });
 }
 
-test('a query that is not awaited either does not run, or is reported if it fails', async () => {
-  const { customer, write, run, deliver } = fixture();
-  for (const call of [run, deliver]) {
+for (const [name, member] of Object.entries(CALLS)) {
+  test(`${name}: a query that is not awaited is reported if it fails`, async () => {
+    const { customer, write, [member]: call } = fixture();
     const failing = call((tx) => write(tx).then(() => void missing(tx).catch(() => {})));
     await assert.rejects(failing, { name: 'ConfigurationError', message: /await every query/ });
-  }
-  assert.deepEqual([await deliver((tx) => void write(tx)), await count(customer)], [true, 0]);
+    assert.equal(await count(customer), 0);
+  });
+}
+
+test('a query that is neither awaited nor chained does not run', async () => {
+  const { customer, write, deliver } = fixture();
+  assert.equal(await deliver((tx) => void write(tx)), PROCESSED);
+  assert.equal(await count(customer), 0);
 });
 
-test("an extension's own transaction commits separately, unlike a setting in the callback", async () => {
+const setTenant = (db, tenant) => db.$executeRaw`SELECT set_config('app.tenant_id', ${tenant}, true)`;
+
+test('a setting in the callback applies to its transaction, which still rolls back', async () => {
   const { customer, writeAndFail, deliver } = fixture();
-  const setTenant = (db) => db.$executeRaw`SELECT set_config('app.tenant_id', ${customer}, true)`;
   async function withTenant(tx) {
-    await setTenant(tx);
+    await setTenant(tx, customer);
     assert.deepEqual(await tx.$queryRaw`SELECT current_setting('app.tenant_id') AS id`, [{ id: customer }]);
     await writeAndFail(tx);
   }
   await assert.rejects(deliver(withTenant), RangeError);
   assert.equal(await count(customer), 0);
-  const $allOperations = async ({ args, query }) => (await prisma.$transaction([setTenant(prisma), query(args)]))[1];
+});
+
+test("an extension's own transaction commits separately", async () => {
+  const { customer, writeAndFail, deliver } = fixture();
+  async function $allOperations({ args, query }) {
+    const [, result] = await prisma.$transaction([setTenant(prisma, customer), query(args)]);
+    return result;
+  }
   const extended = prisma.$extends({ query: { $allModels: { $allOperations } } });
   await assert.rejects(deliver(writeAndFail, extended), RangeError);
   assert.equal(await count(customer), 1);
@@ -352,7 +280,8 @@ test('a client that implements Driver keeps its own transaction', async () => {
     transaction: (work) => prisma.$transaction((tx) => work(tx, (text, values) => tx.$queryRawUnsafe(text, ...values))),
   };
   const { customer, write, deliver } = fixture();
-  assert.deepEqual([await deliver(write, service), await count(customer)], [true, 1]);
+  assert.equal(await deliver(write, service), PROCESSED);
+  assert.equal(await count(customer), 1);
 });
 
 test("a client with Prisma 8's transaction method is rejected before the callback", async () => {
@@ -361,25 +290,63 @@ test("a client with Prisma 8's transaction method is rejected before the callbac
   for (const call of [run, deliver]) await assert.rejects(call(never, client), /not a Driver.*Prisma 8/);
 });
 
-test('an interactive transaction is joined with a savepoint', async () => {
-  const { customer, write, writeAndFail, run, deliver } = fixture();
-  async function work(tx) {
+describe('an interactive transaction is joined with a savepoint', () => {
+  /** Writes in the transaction itself, and then delivers a message whose first callback fails. */
+  async function writeAndDeliver(tx, { write, writeAndFail, deliver }) {
     await write(tx, 'outer');
     await assert.rejects(deliver(writeAndFail, tx), RangeError);
-    const [first, concurrent] = [deliver(write, tx), run(never, tx)];
-    await assert.rejects(concurrent, { name: 'ConfigurationError', message: /concurrent/ });
-    assert.equal(await first, true);
-    await assert.rejects(consume(tx, customer, 'm', {}, never), { name: 'RequestMismatchError' });
-    await assert.rejects(attempt(tx, customer, 'charge:v1', 'k', {}, never), { name: 'InTransactionError' });
-    assert.equal(await count(customer), 0);
+    assert.equal(await deliver((db) => write(db, 'inner'), tx), PROCESSED);
   }
-  await assert.rejects(
-    prisma.$transaction((tx) => work(tx).then(() => writeAndFail(tx))),
-    RangeError,
-  );
-  await prisma.$transaction(work);
-  assert.deepEqual([await items(customer), await deliver(never)], [['', 'outer'], false]);
-  await assert.rejects(deliver(never, { $queryRawUnsafe: never }), /cannot nest transactions/);
+
+  test('a failed callback undoes only its own write, and the rest commits with the transaction', async () => {
+    const calls = fixture();
+    await prisma.$transaction(async (tx) => {
+      await writeAndDeliver(tx, calls);
+      assert.equal(await count(calls.customer), 0);
+    });
+    assert.deepEqual(await items(calls.customer), ['inner', 'outer']);
+    assert.equal(await calls.deliver(never), DUPLICATE);
+  });
+
+  test('its rollback undoes the writes and frees the ID', async () => {
+    const calls = fixture();
+    const rolledBack = prisma.$transaction((tx) => writeAndDeliver(tx, calls).then(() => calls.writeAndFail(tx)));
+    await assert.rejects(rolledBack, RangeError);
+    assert.equal(await count(calls.customer), 0);
+    assert.equal(await calls.deliver(calls.write), PROCESSED);
+  });
+
+  test('a concurrent call is rejected, and the first one commits', async () => {
+    const { customer, write, run, deliver } = fixture();
+    await prisma.$transaction(async (tx) => {
+      const [first, concurrent] = [deliver(write, tx), run(never, tx)];
+      await assert.rejects(concurrent, { name: 'ConfigurationError', message: /concurrent/ });
+      assert.equal(await first, PROCESSED);
+    });
+    assert.equal(await count(customer), 1);
+  });
+
+  test('a mismatch is rejected, and the transaction still commits', async () => {
+    const { customer, write, deliver } = fixture();
+    await prisma.$transaction(async (tx) => {
+      await deliver(write, tx);
+      await assert.rejects(consume(tx, customer, 'm', {}, never), { name: 'RequestMismatchError' });
+    });
+    assert.equal(await count(customer), 1);
+  });
+
+  test('attempt() is rejected, and the transaction still commits', async () => {
+    const { customer, write } = fixture();
+    await prisma.$transaction(async (tx) => {
+      await write(tx);
+      await assert.rejects(attempt(tx, customer, 'charge:v1', 'k', {}, never), { name: 'InTransactionError' });
+    });
+    assert.equal(await count(customer), 1);
+  });
+
+  test('one that cannot nest transactions is rejected', async () => {
+    await assert.rejects(fixture().deliver(never, { $queryRawUnsafe: never }), /cannot nest transactions/);
+  });
 });
 
 test('a write on the shared client commits separately, so a retry repeats it', async () => {
@@ -388,17 +355,32 @@ test('a write on the shared client commits separately, so a retry repeats it', a
     deliver(() => writeAndFail(prisma)),
     RangeError,
   );
-  assert.deepEqual([await deliver(() => write(prisma)), await count(customer)], [true, 2]);
+  assert.equal(await deliver(() => write(prisma)), PROCESSED);
+  assert.equal(await count(customer), 2);
 });
 
-test('the other functions accept a Prisma client', async () => {
-  const { customer, write } = fixture();
+describe('the other functions accept a Prisma client', () => {
   const schema = 'from prisma';
-  await reset(prisma, { schema });
-  const call = () => attempt(prisma, customer, 'label:v1', 'k', {}, () => 1, { schema, record: (tx) => write(tx) });
-  assert.deepEqual([(await call()).replayed, (await call()).replayed, await count(customer)], [false, true, 1]);
-  await setRetention(prisma, 'label:v1', '1 ms', { schema });
-  await until(() => purge(prisma, { schema, maxRows: 10 }).then(async () => !(await call()).replayed));
+  before(() => reset(prisma, { schema }));
+  const label = ({ customer, write }, operation) =>
+    attempt(prisma, customer, operation, 'k', {}, () => 1, { schema, record: (tx) => write(tx) });
+
+  test('attempt() records once, and a retry replays', async () => {
+    const calls = fixture();
+    assert.equal((await label(calls, 'label:v1')).replayed, false);
+    assert.equal((await label(calls, 'label:v1')).replayed, true);
+    assert.equal(await count(calls.customer), 1);
+  });
+
+  test('purge() deletes a record after the retention of setRetention()', async () => {
+    const calls = fixture();
+    await label(calls, 'brief:v1');
+    await setRetention(prisma, 'brief:v1', '1 ms', { schema });
+    await until(async () => {
+      await purge(prisma, { schema, maxRows: 10 });
+      return !(await label(calls, 'brief:v1')).replayed;
+    });
+  });
 });
 
 test("the callback's argument has the type of the client's transaction", () => {
