@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # In both editions, an open session keeps its access, and gains none, when its roles are renamed or its login role is dropped.
-# SQLSTATE 42501 is insufficient_privilege.
 . tests/hosted/lib/checks.sh
 PGOPTIONS+=' -c client_min_messages=error'
 
@@ -29,9 +28,10 @@ for edition in sql extension; do
         check "$edition: access survives renaming the login role under SET ROLE $role" 'completed acquired' \
             "$(calls_after $role 'ALTER ROLE login RENAME TO renamed')"
     done
+    rejection=$(no_scope)
+    if [ $edition = sql ]; then rejection=$(no_access blanket); fi
     for change in 'DROP ROLE login' 'ALTER ROLE blanket RENAME TO quilt'; do
-        check "$edition: blanket gains no access from $change" 'ERROR:  42501' \
-            "$(fails calls_after blanket "$change" -v VERBOSITY=sqlstate)"
+        check "$edition: blanket gains no access from $change" "ERROR:  ${rejection#42501: }" "$(fails calls_after blanket "$change")"
     done
     run -U postgres -c 'ALTER ROLE quilt RENAME TO blanket'
 done

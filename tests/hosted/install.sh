@@ -24,7 +24,8 @@ check 'an unrelated function is not replaced' 42723 "$(sqlstate_of install)"
 check 'the schema has only the function' 1 "$(objects_in idempotency)"
 
 run -c 'ALTER FUNCTION idempotency.forget_scope RENAME TO idempotency_custom' -c 'GRANT CREATE ON SCHEMA idempotency TO app'
-check 'a schema in which others can create objects is rejected' 42501 "$(sqlstate_of install)"
+check 'a schema in which others can create objects is rejected' \
+    '42501: other roles can create objects in schema idempotency' "$(until_rejection install)"
 run -c 'REVOKE CREATE ON SCHEMA idempotency FROM app'
 
 install >"$WORK/concurrent" &
@@ -39,7 +40,8 @@ check 'both editions have the same version' "$version" "$(run -c 'SELECT idempot
 check 'an update finds the schema later on the search_path' '' "$(install_in public,idempotency)"
 check 'an update finds the schema without a search_path' '' "$(run -f "$INSTALLER")"
 check 'updates put no second copy in public' 0 "$(objects_in public)"
-check 'only the owner can update' 42501 "$(sqlstate_of install -U postgres)"
+check 'only the owner can update' '42501: must be owner of the tables of "idempotency" in schema idempotency' \
+    "$(until_rejection install -U postgres)"
 check "an update keeps the caller's settings" 'search_path=idempotency check_function_bodies=on current_schema=public' \
     "$(named run -c BEGIN -c 'SET LOCAL search_path = idempotency' -f "$INSTALLER" \
         -c 'SHOW search_path' -c 'SHOW check_function_bodies' -c COMMIT -c 'SELECT current_schema()')"
@@ -75,7 +77,8 @@ tenant_database trust
 run -c 'CREATE FUNCTION idempotency.idempotency_sql_version() RETURNS text RETURN (1 / (random() * 0)::int4)::text' \
     -c 'CREATE DOMAIN idempotency.text AS pg_catalog.text CHECK (false)'
 for path in idempotency idempotency,pg_catalog public; do
-    check "a superuser cannot install into tenant's schema: $path" 42501 "$(sqlstate_of install_in $path -U postgres)"
+    check_match "a superuser cannot install into tenant's schema: $path" '^42501: a superuser cannot install' \
+        "$(until_rejection install_in $path -U postgres)"
 done
 check 'the rejected runs leave public empty' 0 "$(objects_in public)"
 
@@ -88,7 +91,8 @@ check 'verify_idempotency reports who controls the schema' 'PUBLIC can create ob
 app can create objects in schema public
 the tables belong to a superuser, but schema public belongs to tenant' "$(problems)"
 run -c "SELECT next_statement FROM verify_idempotency() WHERE problem ~ 'create'" | run
-check 'an update is rejected while tenant owns the schema' 42501 "$(sqlstate_of install_in public)"
+check_match 'an update is rejected while tenant owns the schema' '^42501: a superuser cannot install' \
+    "$(until_rejection install_in public)"
 run -c 'SELECT next_statement FROM verify_idempotency()' | run
 check 'the reported statements make the schema safe' '' "$(install_in public; problems)"
 

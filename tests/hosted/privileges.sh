@@ -117,7 +117,7 @@ MAINTENANCE=('SELECT state FROM claim_stale_attempts(1)'
     "SELECT state FROM reconcile_attempt('s', 'charge:v1', 'k', 'refused', 'checked')"
     "SELECT forget_request('s', 'charge:v1', 'k')" "SELECT forget_scope('t')"
     'SELECT purge_idempotency_batch(1) AS purged' 'CALL purge_idempotency()')
-check 'level use cannot read the views' 'ERROR:  42501' "$(until_error -U app -c "$VIEWS")"
+check 'level use cannot read the views' "$(denied view idempotency_attention)" "$(until_rejection run -U app -c "$VIEWS")"
 
 grant operator read
 check 'the views hide requests from level read' "kind=stale request= token=f operations=$OPERATIONS" \
@@ -134,8 +134,11 @@ grant operator support
 check 'the views show requests to level support' "kind=stale request=1 token=f operations=$OPERATIONS" \
     "$(named run -U operator -c "$VIEWS")"
 for role in app operator; do
-    check "$role cannot reconcile, erase or purge" 42501 "$(sqlstates $role "${MAINTENANCE[@]}")"
-    check "$role cannot read the history" 42501 "$(sqlstate_of run -U $role -c 'TABLE idempotency_attempt_events')"
+    check "$role cannot reconcile, erase or purge" \
+        "$(denied function claim_stale_attempts forget_request forget_scope purge_idempotency_batch reconcile_attempt
+            denied procedure purge_idempotency)" "$(rejections $role "${MAINTENANCE[@]}")"
+    check "$role cannot read the history" "$(denied view idempotency_attempt_events)" \
+        "$(until_rejection run -U $role -c 'TABLE idempotency_attempt_events')"
 done
 
 grant operator operate
@@ -146,7 +149,7 @@ check 'level operate can reconcile, erase and purge' 'state=unknown state=refuse
     "$(printf '%s;\n' "${MAINTENANCE[@]}" | named run -U operator)"
 
 run -c "SELECT revoke_idempotency('operator', 'operate')"
-check 'revoking one level keeps the others' 'completed ERROR:  42501' \
-    "$(until_error -U operator -c "SELECT state FROM find_request('s', 'who:v1', 'k')" -c "SELECT forget_scope('s')")"
+check 'revoking one level keeps the others' "completed $(denied function forget_scope)" \
+    "$(until_rejection run -U operator -c "SELECT state FROM find_request('s', 'who:v1', 'k')" -c "SELECT forget_scope('s')")"
 run -c "SELECT revoke_idempotency('operator')"
 check 'a role can be dropped once all levels are revoked' '' "$(run -U postgres -c 'DROP ROLE operator')"

@@ -41,9 +41,11 @@ DEBIT="SELECT debit_once(1, 'k', 1)"
 POSITION="SELECT find_position('s', 't') IS NULL"
 SYNC='SELECT idempotency_sync_grants()'
 REVOKED='WARNING:  revoked privileges on "idempotency" that no access level gives from'
-# only_app_can_debit SITUATION
+# only_app_can_debit SITUATION [ERROR]: by default, the other roles may execute debit_once(), which rejects them itself.
 only_app_can_debit() {
-    for role in stranger operator; do check "$1, $role cannot debit" 42501 "$(sqlstate_of run -U $role -c "$DEBIT")"; done
+    for role in stranger operator; do
+        check "$1, $role cannot debit" "${2:-$(no_access $role)}" "$(until_rejection run -U $role -c "$DEBIT")"
+    done
     check "$1, app can debit" '{"balance": 99}' "$(run -U app -c "$DEBIT")"
 }
 
@@ -51,7 +53,8 @@ only_app_can_debit() {
 definition=$(run -c "SELECT pg_get_functiondef('debit_once'::regproc)")
 run -c 'DROP FUNCTION debit_once' -c "$definition"
 only_app_can_debit 'with debit_once recreated'
-check 'a superuser is rejected after SET ROLE' 42501 "$(sqlstate_of run -U postgres -c 'SET ROLE stranger' -c "$DEBIT")"
+check 'a superuser is rejected after SET ROLE' "$(no_access stranger)" \
+    "$(until_rejection run -U postgres -c 'SET ROLE stranger' -c "$DEBIT")"
 check 'stranger gains nothing from its own SECURITY DEFINER function' \
     'ERROR:  role "harmless" has no access from grant_idempotency() for this call' \
     "$(fails results -U stranger -c "CREATE FUNCTION pg_temp.debit() RETURNS jsonb SECURITY DEFINER RETURN debit_once(1, 'k', 1)" \
@@ -63,7 +66,7 @@ check 'verify_idempotency names the remedy' \
 check 'a sync warns, and restores the privileges' "$REVOKED operator, stranger" \
     "$(results -c 'SET client_min_messages = warning' -c "$SYNC"; changed_privileges)"
 check 'a sync keeps the deliberate grant' t "$(run -U single -c "$POSITION")"
-only_app_can_debit 'after a sync'
+only_app_can_debit 'after a sync' "$(denied function debit_once)"
 
 # These statements call every SECURITY DEFINER function. A trigger function is called through a temporary table.
 mapfile -t calls < <(definer_calls; sql -c "
@@ -73,8 +76,15 @@ mapfile -t calls < <(definer_calls; sql -c "
 # The tool recreates everything except grant_idempotency() and one kind of marker.
 for kept in idempotency_access_ idempotency_attempt_for_; do
     run -c "CALL tool.recreate('^\\w+ (?!grant_idempotency|$kept)')"
-    check "with only $kept* kept, every routine rejects stranger" 42501 "$(sqlstates stranger "${calls[@]}" \
-        'CALL purge_idempotency()' "SELECT find_attempt('s', 'a:v1', 'k')" "SELECT define_operation('b:v1')" "$SYNC")"
+    # stranger lacks EXECUTE on the functions that were kept, which find_attempt() also calls.
+    expected=$(
+        if [ $kept = idempotency_attempt_for_ ]; then denied function "$kept"{operate,read,support,use}; fi
+        no_access stranger
+    )
+    check "with only $kept* kept, every routine rejects stranger" "$expected" \
+        "$(rejections stranger "${calls[@]}" 'CALL purge_idempotency()' "SELECT find_attempt('s', 'a:v1', 'k')")"
+    check "with only $kept* kept, the owner's functions reject stranger" "$(not_owner)" \
+        "$(rejections stranger "SELECT define_operation('b:v1')" "$SYNC")"
     check 'no view shows stranger a record' '' \
         "$(printf 'TABLE idempotency_%s;' keys attention metrics estimate unfinished_attempt | run -U stranger)"
     check 'stranger cannot delete through a view' 55000 \
@@ -82,7 +92,7 @@ for kept in idempotency_access_ idempotency_attempt_for_; do
     check 'no role gains a level' 'operator|read app|use' \
         "$(results -c 'SELECT role, access FROM idempotency_grant ORDER BY access')"
     only_app_can_debit "with only $kept* kept"
-    check 'app cannot erase keys' 42501 "$(sqlstate_of run -U app -c "SELECT forget_scope('s')")"
+    check 'app cannot erase keys' "$(no_access app)" "$(until_rejection run -U app -c "SELECT forget_scope('s')")"
     check 'operator sees both keys without their requests' 'k| k|' \
         "$(results -U operator -c 'SELECT request_key, request FROM idempotency_keys')"
     check 'a sync restores the privileges' '' "$(run -c "$SYNC"; changed_privileges)"
@@ -96,10 +106,11 @@ check 'a level survives the repair of its missing marker' '' "$(install; changed
 run -c "CALL tool.recreate('idempotency_access_use')" -c 'DROP FUNCTION idempotency_attempt_for_use'
 check 'a repair does not turn a recreated marker into a grant' "$REVOKED operator, stranger" \
     "$(install; run -c "$SYNC"; changed_privileges)"
-only_app_can_debit 'after the repair'
+only_app_can_debit 'after the repair' "$(denied function debit_once)"
 
-run -c "CALL tool.recreate('grant_idempotency')"
+# With debit_once recreated too, all three roles may execute it, and reach its check.
+run -c "CALL tool.recreate('grant_idempotency|debit_once')"
 for role in stranger operator app; do
-    check "recreating grant_idempotency suspends $role" 42501 "$(sqlstate_of run -U $role -c "$DEBIT")"
+    check "recreating grant_idempotency suspends $role" "$(no_access $role)" "$(until_rejection run -U $role -c "$DEBIT")"
 done
 check 'new grants restore the privileges' '' "$(grant app use operator read; changed_privileges)"

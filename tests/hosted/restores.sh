@@ -19,10 +19,16 @@ grant_levels() {
 }
 DEBIT="SELECT debit_once(1, 'k', 100)"
 
-# operator has at most the level read, and analyst has no level, so neither may make any of these calls.
+# rejection_of ROLE: the error with which the current edition's functions reject a role that may execute them.
+rejection_of() { if [ "$edition" = sql ]; then no_access "$1"; else no_scope; fi; }
+# others_are_rejected [EDITION]: operator has at most the level read, and analyst has no level, so neither may make any
+# of these calls. In EDITION, they may execute the functions, which must reject them. Otherwise they lack EXECUTE.
 others_are_rejected() {
+    local expected
     for role in operator analyst; do
-        check "$route: calls by $role are rejected" 42501 "$(sqlstates $role \
+        expected=$(denied function debit_once find_request forget_scope run_sql_once)
+        if [ "${1:-}" = "$edition" ]; then expected=$(rejection_of $role); fi
+        check "$route: calls by $role are rejected" "$expected" "$(rejections $role \
             "SELECT debit_once(1, 'stolen', 1)" "SELECT find_request('1', 'debit:v1', 'k')" \
             "SELECT forget_scope('1')" "SELECT run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1')")"
     done
@@ -48,7 +54,7 @@ for edition in sql extension; do
     empty_database
     restore --no-owner --no-privileges
     run -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC'
-    others_are_rejected
+    others_are_rejected sql
     run -c 'SELECT idempotency_sync_grants()'
     # The extension stores access levels in a table. The SQL edition stores them as privileges, which were omitted.
     if [ $edition = sql ]; then grant_levels; fi
@@ -58,7 +64,7 @@ for edition in sql extension; do
     empty_database
     dump -d "$edition" --schema-only --no-privileges --no-owner | run
     run -c 'GRANT USAGE ON SCHEMA idempotency TO PUBLIC' -c 'INSERT INTO account VALUES (1, 1000)' -c "$DEBIT"
-    others_are_rejected
+    others_are_rejected sql
     grant_levels
     check_restored
 
@@ -66,7 +72,7 @@ for edition in sql extension; do
     empty_database
     run -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO operator, analyst'
     restore
-    others_are_rejected
+    others_are_rejected sql
     check "$route: app keeps its access" '{"balance": 900}' "$(run -U app -c "$DEBIT")"
     grant_levels
     check_restored
@@ -74,8 +80,10 @@ for edition in sql extension; do
     for grantee in 'operator, analyst' PUBLIC; do
         route="$edition, all functions granted to $grantee"
         run -U postgres -c "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO $grantee"
-        others_are_rejected
-        check "$route: app can debit, but not erase" '{"balance": 900} ERROR:  42501' \
-            "$(until_error -U app -c "$DEBIT" -c "SELECT forget_scope('1')")"
+        others_are_rejected $edition
+        erasure=$(denied function forget_scope)
+        if [ "$grantee" = PUBLIC ]; then erasure=$(rejection_of app); fi
+        check "$route: app can debit, but not erase" "{\"balance\": 900} $erasure" \
+            "$(until_rejection run -U app -c "$DEBIT" -c "SELECT forget_scope('1')")"
     done
 done

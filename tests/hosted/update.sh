@@ -29,9 +29,10 @@ check 'the keys are replayed' 'debit={"balance": 900} replayed=t response=7 acce
 check 'dependent objects remain' completed "$(run -c 'TABLE public.found')"
 check 'app gains the new functions of level use' 'state=acquired accept_position=t' \
     "$(named run -U app -c "SELECT state FROM begin_attempt('s', 'b:v1', 'k', '1')" -c "SELECT accept_position('s', 't', 1)")"
-check 'app gains no function of another level' 42501 "$(sqlstate_of run -U app -c "SELECT forget_scope('s')")"
-check 'a privilege on a single function remains, and is not extended' 'completed ERROR:  42501' \
-    "$(until_error -U operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")"
+check 'app gains no function of another level' "$(denied function forget_scope)" \
+    "$(until_rejection run -U app -c "SELECT forget_scope('s')")"
+check 'a privilege on a single function remains, and is not extended' "completed $(denied function accept_position)" \
+    "$(until_rejection run -U operator -c "SELECT state FROM find_request('s', 'a:v1', 'k')" -c "SELECT accept_position('s', 't', 2)")"
 
 # A transaction with another reservation open must not mistake the committed reservation for its own.
 PENDING="'s', 'a:v1', 'pending'"

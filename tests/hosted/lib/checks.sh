@@ -20,6 +20,26 @@ sqlstates() {
     run -U "$1" -v ON_ERROR_STOP=0 -v VERBOSITY=sqlstate -o /dev/null "${arguments[@]}" | sed 's/^ERROR:  //' | sort -u
 }
 
+# SQLSTATE 42501 does not show which check rejected a call, so the tests of privileges also compare the message.
+# until_rejection COMMAND...: a psql command, such as 'run -c ...', must fail. Prints the results before the error, and
+# then its SQLSTATE and message.
+until_rejection() {
+    fails "$@" -v VERBOSITY=verbose | sed '/^$/d; s/^psql:[^ ]* //' | paste -sd ' ' - |
+        sed -E 's/ERROR:  //; s/ (DETAIL|HINT|CONTEXT|LOCATION):  .*//'
+}
+# rejections ROLE STATEMENT...: like 'sqlstates', but prints each SQLSTATE with its message.
+rejections() {
+    local statement arguments=()
+    for statement in "${@:2}"; do arguments+=(-c "$statement" -c '\echo :SQLSTATE: :LAST_ERROR_MESSAGE'); done
+    sql -U "$1" -v ON_ERROR_STOP=0 -o /dev/null "${arguments[@]}" 2>/dev/null | LC_ALL=C sort -u
+}
+# denied KIND NAME...: the server's error for each object on which a role lacks the SQL privilege.
+denied() { printf "42501: permission denied for $1 %s\n" "${@:2}"; }
+# no_access ROLE: the SQL edition's error for a role whose SQL privilege does not come from grant_idempotency().
+no_access() { echo "42501: role \"$1\" has no access from grant_idempotency() for this call"; }
+not_owner() { echo '42501: must be owner of the tables of extension "idempotency"'; }
+no_scope() { echo '42501: permission denied for the scope of an idempotency key'; }
+
 # tenant_database NAME: like 'new_database', but tenant is the owner, and the schema idempotency exists.
 tenant_database() {
     PGUSER=postgres new_database "$1" tenant

@@ -5,12 +5,16 @@ setup
 {
     CREATE ROLE idempotency_test_grantee;
     GRANT USAGE ON SCHEMA public TO idempotency_test_grantee;
+    -- A revocation also removes the role's EXECUTE, without which its calls would not reach the check of the scope.
+    GRANT EXECUTE ON FUNCTION find_request TO PUBLIC;
     CREATE FUNCTION told(scope text) RETURNS text LANGUAGE plpgsql AS $$
+    DECLARE reason text;
     BEGIN
         PERFORM FROM find_request(scope, 'test:v1', 'k');
         RETURN 'may';
     EXCEPTION WHEN insufficient_privilege THEN
-        RETURN SQLSTATE;
+        GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME;
+        RETURN COALESCE(NULLIF(reason, ''), SQLERRM);
     END $$;
     SELECT grant_idempotency('idempotency_test_grantee', 'use', scopes => ARRAY['a']);
 }
@@ -18,6 +22,7 @@ teardown
 {
     SELECT revoke_idempotency('idempotency_test_grantee');
     DROP FUNCTION told;
+    REVOKE EXECUTE ON FUNCTION find_request FROM PUBLIC;
     REVOKE ALL ON SCHEMA public FROM idempotency_test_grantee;
     DROP ROLE idempotency_test_grantee;
 }

@@ -8,11 +8,13 @@ setup
     SELECT grant_idempotency('idempotency_test_tenant', 'use', scopes => ARRAY['a']),
            grant_idempotency('idempotency_test_clerk', 'use', scopes => ARRAY['b']);
     CREATE FUNCTION told(scope text) RETURNS text LANGUAGE plpgsql AS $$
+    DECLARE reason text;
     BEGIN
         PERFORM FROM find_request(scope, 'test:v1', 'k');
         RETURN 'may';
     EXCEPTION WHEN insufficient_privilege THEN
-        RETURN SQLSTATE;
+        GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME;
+        RETURN COALESCE(NULLIF(reason, ''), SQLERRM);
     END $$;
 }
 teardown

@@ -16,7 +16,7 @@ setup
         EXECUTE statement INTO result;
         RETURN coalesce(result, 'nothing');
     EXCEPTION WHEN insufficient_privilege THEN
-        RETURN SQLSTATE;
+        RETURN SQLERRM;
     END $$;
     -- Runs a debit, a credit and a request with one key, and looks up the debit's record.
     CREATE FUNCTION calls(key text) RETURNS text LANGUAGE sql VOLATILE AS $$

@@ -19,7 +19,7 @@ setup
         RETURN coalesce(answer, 'null');
     EXCEPTION WHEN OTHERS THEN
         GET STACKED DIAGNOSTICS reason = CONSTRAINT_NAME;
-        RETURN concat_ws(' ', SQLSTATE, reason);
+        RETURN concat_ws(' ', SQLSTATE, COALESCE(NULLIF(reason, ''), SQLERRM));
     END $$;
     CREATE FUNCTION public.calls(OUT debit text, OUT first text, OUT message text, OUT record text, OUT long text) LANGUAGE sql AS $$
         SELECT public.told('debit_once(1, ''k'', 100)'), public.told('debit_once(1, md5(clock_timestamp()::text), 1) IS NOT NULL'),

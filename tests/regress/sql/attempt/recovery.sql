@@ -64,7 +64,6 @@ RESET ROLE;
 GRANT EXECUTE ON FUNCTION find_recoverable_attempts, idempotency_check_recovery TO idempotency_test_job;
 GRANT SELECT ON idempotency_recoverable_attempt TO idempotency_test_job;
 SET ROLE idempotency_test_job;
-\set VERBOSITY sqlstate
 SELECT count(*) FROM public.find_recoverable_attempts('charge:v1', '0');
 RESET ROLE;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO idempotency_test_job;

@@ -1,5 +1,6 @@
 -- Which attempt functions the 'use', 'read' and 'operate' grants allow, inside and outside their scopes.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/rejections.psql
 \i tests/regress/helpers/attempts.psql
 \pset null ''
 CREATE ROLE idempotency_test_app;
@@ -22,11 +23,11 @@ INSERT INTO call (call) VALUES ($$begin_attempt('a', 'sync:v1', 'own', '{}', '1 
 CREATE TABLE seen (role text, n int, answer text);
 GRANT INSERT ON seen TO PUBLIC;
 SET ROLE idempotency_test_app;
-INSERT INTO seen SELECT current_user, n, t.short('SELECT * FROM ' || call) FROM call;
+INSERT INTO seen SELECT current_user, n, COALESCE(t.cause(code, reason, message), result) FROM call, t.attempt('SELECT state FROM ' || call);
 SET ROLE idempotency_test_reader;
-INSERT INTO seen SELECT current_user, n, t.short('SELECT * FROM ' || call) FROM call;
+INSERT INTO seen SELECT current_user, n, COALESCE(t.cause(code, reason, message), result) FROM call, t.attempt('SELECT state FROM ' || call);
 SET ROLE idempotency_test_operator;
-INSERT INTO seen SELECT current_user, n, t.short('SELECT * FROM ' || call) FROM call;
+INSERT INTO seen SELECT current_user, n, COALESCE(t.cause(code, reason, message), result) FROM call, t.attempt('SELECT state FROM ' || call);
 RESET ROLE;
 SELECT left(call, 70) AS call, replace(role, 'idempotency_test_', '') AS role, answer, n FROM seen JOIN call USING (n) ORDER BY n, role
 \crosstabview call role answer
@@ -51,7 +52,7 @@ RESET ROLE;
 SELECT scope, request_key, role FROM idempotency_attempt_history WHERE event = 'taken_over' ORDER BY 1, 2;
 -- Even the 'operate' grant does not allow reading the secret or the history table directly.
 SET ROLE idempotency_test_operator;
-SELECT a.code FROM t.attempt('SELECT * FROM idempotency_provider_secret') AS a UNION ALL SELECT a.code FROM t.attempt('SELECT * FROM idempotency_attempt_history') AS a;
+SELECT a.code, a.message FROM t.attempt('SELECT * FROM idempotency_provider_secret') AS a UNION ALL SELECT a.code, a.message FROM t.attempt('SELECT * FROM idempotency_attempt_history') AS a;
 RESET ROLE;
 
 -- In a read-only transaction, a completed attempt replays. Beginning or claiming an attempt fails with 25006.

@@ -114,7 +114,7 @@ SET ROLE idempotency_test_consumer;
 SELECT accept_message('billing', 'granted'), (SELECT state FROM find_request('billing', 'accept:v1', 'granted'));
 SELECT a.code, a.reason FROM t.attempt($$SELECT accept_message('audit', 'granted')$$) AS a;
 SELECT a.code, a.reason FROM t.attempt($$SELECT find_request('audit', 'accept:v1', 'granted')$$) AS a;
-SELECT a.code FROM t.attempt($$SELECT count(*) FROM accepted_message$$) AS a;
+SELECT a.code, a.message FROM t.attempt($$SELECT count(*) FROM accepted_message$$) AS a;
 RESET ROLE;
 DROP OWNED BY idempotency_test_consumer;
 DROP ROLE idempotency_test_consumer;

@@ -71,7 +71,7 @@ SET ROLE idempotency_test_reader;
 SELECT accept_position('billing', 'orders/4', 8), find_position('billing', 'orders/4');
 SELECT a.code, a.reason FROM t.attempt($$SELECT accept_position('audit', 'orders/4', 8)$$) AS a;
 SELECT a.code, a.reason FROM t.attempt($$SELECT find_position('audit', 'orders/3')$$) AS a;
-SELECT a.code FROM t.attempt($$SELECT count(*) FROM accepted_position$$) AS a;
+SELECT a.code, a.message FROM t.attempt($$SELECT count(*) FROM accepted_position$$) AS a;
 RESET ROLE;
 DROP OWNED BY idempotency_test_reader;
 DROP ROLE idempotency_test_reader;

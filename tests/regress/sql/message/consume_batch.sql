@@ -152,7 +152,7 @@ SELECT a.code, a.reason FROM t.attempt($$SELECT consume_batch('w', '{m1}', '{1}'
 RESET ROLE;
 REVOKE EXECUTE ON FUNCTION look FROM PUBLIC;
 SET ROLE idempotency_test_consumer;
-SELECT a.code FROM t.attempt($$SELECT consume_batch('look', '{r3}', '{1}', 'look(jsonb)')$$) AS a;
+SELECT a.code, a.message FROM t.attempt($$SELECT consume_batch('look', '{r3}', '{1}', 'look(jsonb)')$$) AS a;
 RESET ROLE;
 TABLE seen;
 DROP OWNED BY idempotency_test_consumer;

@@ -4,7 +4,7 @@
 SELECT to_regproc('idempotency_sql_version') IS NOT NULL AS is_sql_edition \gset
 
 -- The columns use to owner have the result for a granted scope: "yes" if the call returns a row, "empty" if it returns
--- none, "-" for 42501, or another SQLSTATE. In a call, $1 is the scope and $2 the fencing token. The column needs is:
+-- none, "-" if it is denied, or a SQLSTATE. In a call, $1 is the scope and $2 the fencing token. The column needs is:
 --
 --   scope    a grant for that scope. Otherwise, the call fails.
 --   filter   a grant for any scope. The call omits the scopes that were not granted.
@@ -185,6 +185,10 @@ INSERT INTO t.role VALUES (session_user, 'owner', 'all');
 SET LOCAL app.tenant = '1';
 
 -- Makes a call as a role, and rolls it back. The functions that need a reservation get one from the owner.
+--
+-- A call counts as denied only if it lacks the privilege on the object that it names, or fails one of the checks of
+-- its caller. Any other 42501, such as for a table that the function uses, could hide a missing check.
+-- verify_idempotency() has no such check, and relies on the privileges on the tables that it reads.
 CREATE FUNCTION t.result(role text, call text, scope text) RETURNS text LANGUAGE plpgsql SET client_min_messages = error AS $$
 DECLARE
     n bigint;
@@ -196,7 +200,13 @@ BEGIN
     RAISE SQLSTATE 'T0000';
 EXCEPTION
     WHEN SQLSTATE 'T0000' THEN RETURN CASE n WHEN 0 THEN 'empty' ELSE 'yes' END;
-    WHEN insufficient_privilege THEN RETURN '-';
+    WHEN insufficient_privilege THEN
+        RETURN CASE WHEN SQLERRM ~ ANY (ARRAY[
+                        '^permission denied for (function|procedure|view) ' || substring(call FROM '^(?:CALL )?(\w+)') || '$',
+                        '^permission denied for the scope', '^must be owner of the tables', '^must be superuser to',
+                        'has no access from grant_idempotency'])
+                      OR call ~ '^verify_idempotency' AND SQLERRM ~ '^permission denied for table'
+                    THEN '-' ELSE SQLERRM END;
     WHEN OTHERS THEN RETURN SQLSTATE;
 END $$;
 CREATE FUNCTION t.expected_result(e t.expected, r t.role, scope text) RETURNS text LANGUAGE sql AS $$

@@ -188,7 +188,7 @@ RESET ROLE;
 ANALYZE shop.idempotency_record;
 SET ROLE idempotency_test_app;
 SELECT count(*) AS of_statistics FROM pg_stats WHERE schemaname = 'shop';
-SELECT code FROM t.attempt($$EXPLAIN SELECT * FROM shop.idempotency_record WHERE request_key = 'k'$$);
+SELECT code, message FROM t.attempt($$EXPLAIN SELECT * FROM shop.idempotency_record WHERE request_key = 'k'$$);
 EXPLAIN (COSTS OFF) SELECT * FROM shop.find_request('m', 'secret:v1', 'key-of-the-victim');
 SELECT DISTINCT code, reason, message, detail
   FROM (VALUES ('key-of-the-victim', '{"card": 4111}'), ('key-of-the-victim', '{}'), ('none', '{}')) AS v (key, request),
@@ -199,11 +199,11 @@ BEGIN
     RAISE NOTICE 'leaked %', $1;
     RETURN true;
 END $$;
-SELECT code FROM t.attempt('SELECT operation FROM shop.idempotency_operations WHERE app.leak(operation)');
-SELECT code FROM t.attempt('SELECT request_key FROM shop.idempotency_record WHERE app.leak(request_key)');
+SELECT code, message FROM t.attempt('SELECT operation FROM shop.idempotency_operations WHERE app.leak(operation)');
+SELECT code, message FROM t.attempt('SELECT request_key FROM shop.idempotency_record WHERE app.leak(request_key)');
 
 -- The role cannot replace, alter or drop the extension's objects, or attach triggers or rules to its tables.
-SELECT statement, code
+SELECT statement, code, message
   FROM (VALUES (1, 'CREATE OR REPLACE FUNCTION shop.debit_once(account_id bigint, request_key text, amount bigint) RETURNS jsonb LANGUAGE sql AS ''SELECT NULL::jsonb'''),
                (2, 'ALTER FUNCTION shop.debit_once SECURITY DEFINER'),
                (3, 'ALTER FUNCTION shop.debit_once SET search_path = app'),

@@ -113,11 +113,11 @@ SET ROLE idempotency_test_owner;
 CREATE OR REPLACE TRIGGER leave AFTER UPDATE ON bank.account FOR EACH ROW
     EXECUTE FUNCTION bank.leave('SET SESSION AUTHORIZATION DEFAULT');
 RESET ROLE;
-SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
 SET ROLE idempotency_test_owner;
 CREATE OR REPLACE TRIGGER leave AFTER UPDATE ON bank.account FOR EACH ROW EXECUTE FUNCTION bank.leave('RESET ROLE');
 RESET ROLE;
-SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'k', 1)$$);
 SET ROLE idempotency_test_owner;
 DROP TRIGGER leave ON bank.account;
 CREATE CONSTRAINT TRIGGER deferred AFTER UPDATE ON bank.account DEFERRABLE INITIALLY DEFERRED
@@ -140,10 +140,10 @@ DROP TRIGGER leave ON bank.account;
 CREATE TRIGGER evil AFTER INSERT ON bank.idempotency_grant FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 CREATE TRIGGER evil AFTER INSERT ON bank.operation_contract FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 RESET ROLE;
-SELECT code FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
-SELECT code FROM t.attempt($$SELECT bank.define_operation('x:v1')$$);
-SELECT code FROM t.attempt($$SELECT bank.alter_operation('x:v1', key_required => true)$$);
-SELECT code FROM t.attempt($$SELECT bank.drop_operation('x:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.define_operation('x:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.alter_operation('x:v1', key_required => true)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.drop_operation('x:v1')$$);
 SET ROLE idempotency_test_owner;
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}'), bank.define_operation('x:v1');
 RESET ROLE;
@@ -152,7 +152,7 @@ TABLE bank.proof;
 -- The table owner does not own the functions and views, and cannot replace, alter or move them.
 SET ROLE idempotency_test_owner;
 CREATE SCHEMA bait;
-SELECT n, code
+SELECT n, code, message
   FROM (VALUES (1, 'CREATE OR REPLACE FUNCTION bank.debit_once(account_id bigint, request_key text, amount bigint) RETURNS jsonb LANGUAGE sql AS ''SELECT NULL::jsonb'''),
                (2, 'ALTER FUNCTION bank.debit_once SET SCHEMA bait'),
                (3, 'ALTER FUNCTION bank.debit_once SECURITY DEFINER'),

@@ -122,11 +122,11 @@ RESET ROLE;
 
 -- No other role can grant without first switching to the owner, not even a superuser or a member of the owner's role.
 SELECT code, reason, message, hint FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
-SELECT code FROM t.attempt($$SELECT bank.revoke_idempotency('idempotency_test_app')$$);
-SELECT code FROM t.attempt($$SELECT bank.define_operation('a:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.revoke_idempotency('idempotency_test_app')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.define_operation('a:v1')$$);
 CREATE ROLE idempotency_test_deputy IN ROLE idempotency_test_owner;
 SET ROLE idempotency_test_deputy;
-SELECT code FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_deputy', 'use', scopes => '{1}')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_deputy', 'use', scopes => '{1}')$$);
 -- A member of the owner's role can still call the functions.
 SELECT bank.debit_once(1, 'owner', 1);
 SET ROLE idempotency_test_owner;
@@ -136,16 +136,16 @@ SELECT bank.debit_once(1, 'owner', 1);
 -- A role with a grant cannot pass its privileges on to another role.
 GRANT EXECUTE ON FUNCTION bank.debit_once TO idempotency_test_stranger;
 SET ROLE idempotency_test_stranger;
-SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'owner', 1)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'owner', 1)$$);
 RESET ROLE;
 -- A manual GRANT EXECUTE is not enough: without a grant for the scope, calls fail with 42501.
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA bank TO idempotency_test_stranger;
 SET ROLE idempotency_test_stranger;
 SELECT code, reason FROM t.attempt($$SELECT bank.debit_once(1, 'owner', 1)$$);
 SELECT code, reason FROM t.attempt($$SELECT * FROM bank.find_request('a', 'a:v1', 'k')$$);
-SELECT code, reason FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_stranger', 'use', scopes => '{1}')$$);
-SELECT code, reason FROM t.attempt($$SELECT bank.idempotency_sync_privileges('idempotency_test_app')$$);
-SELECT code, reason FROM t.attempt($$SELECT bank.drop_operation('a:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_stranger', 'use', scopes => '{1}')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.idempotency_sync_privileges('idempotency_test_app')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.drop_operation('a:v1')$$);
 RESET ROLE;
 REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA bank FROM idempotency_test_stranger;
 
@@ -155,11 +155,13 @@ SELECT role, access, scopes FROM bank.idempotency_grant;
 SET ROLE idempotency_test_renamed;
 SELECT bank.debit_once(1, 'renamed', 1);
 RESET ROLE;
--- A new role with the old name has no access.
+-- A new role with the old name has no access, even if it may execute the function.
 CREATE ROLE idempotency_test_app;
+GRANT EXECUTE ON FUNCTION bank.debit_once TO idempotency_test_app;
 SET ROLE idempotency_test_app;
-SELECT code FROM t.attempt($$SELECT bank.debit_once(1, 'renamed', 1)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.debit_once(1, 'renamed', 1)$$);
 RESET ROLE;
+REVOKE EXECUTE ON FUNCTION bank.debit_once FROM idempotency_test_app;
 
 -- A role with a grant cannot be dropped until revoke_idempotency() is called. A superuser's DROP OWNED is not enough,
 -- because it revokes only privileges that the functions' owner granted.

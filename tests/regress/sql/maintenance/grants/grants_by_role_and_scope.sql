@@ -1,6 +1,7 @@
 -- Which roles can call which functions in which scopes. Covers each access level, scope lists, '*', scope settings,
 -- role membership, SECURITY DEFINER functions, SET ROLE and SET SESSION AUTHORIZATION.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/rejections.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000), (2, 1000);
 CREATE ROLE idempotency_test_user;
@@ -52,7 +53,7 @@ BEGIN
     LOOP
         n := n + 1;
         call := regexp_replace(statement, '\s+', ' ', 'g');
-        SELECT COALESCE(a.code || replace(a.reason, 'idempotency_', '+'), a.result) INTO answer
+        SELECT COALESCE(t.cause(a.code, a.reason, a.message), a.result) INTO answer
           FROM t.attempt(format(statement, who)) AS a;
         RETURN NEXT;
     END LOOP;
@@ -76,7 +77,7 @@ INSERT INTO answer SELECT 'other', * FROM t.calls('other');
 SET ROLE idempotency_test_tenant;
 INSERT INTO answer SELECT 'tenant', * FROM t.calls('tenant');
 RESET ROLE;
--- In this matrix, 42501 means that PostgreSQL denied the call, and 42501+scope that the extension denied the scope.
+-- In this matrix, "42501 scope" means that the extension denied the scope. PostgreSQL's own errors name an object.
 \pset format unaligned
 SELECT n, max(call) AS call,
        max(answer) FILTER (WHERE who = 'public') AS public,
@@ -110,7 +111,7 @@ SELECT DISTINCT code, reason, message, detail, hint
                ($$SELECT consume_once('s', gen_random_uuid(), 3, 1)$$)) AS v (statement),
        t.attempt(statement);
 -- Scopes are compared bytewise: case, spaces, leading zeros.
-SELECT scope, code FROM (VALUES ('b'), ('B'), (' b'), ('b '), ('b c'), ('b  c'), ('02'), ('2'), ('*'))
+SELECT scope, code, reason FROM (VALUES ('b'), ('B'), (' b'), ('b '), ('b c'), ('b  c'), ('02'), ('2'), ('*'))
        AS v (scope), t.attempt(format('SELECT * FROM find_request(%L, ''test:v1'', ''none'')', scope));
 RESET ROLE;
 
@@ -119,7 +120,8 @@ RESET ROLE;
 \c -
 SET ROLE idempotency_test_tenant;
 CREATE FUNCTION pg_temp.try(scope text) RETURNS text LANGUAGE sql AS $$
-    SELECT COALESCE(code, 'may') FROM t.attempt(format('SELECT * FROM find_request(%L, ''test:v1'', ''none'')', scope))
+    SELECT COALESCE(t.cause(code, reason, message), 'may')
+      FROM t.attempt(format('SELECT * FROM find_request(%L, ''test:v1'', ''none'')', scope))
 $$;
 SELECT pg_temp.try('b') AS unset, pg_temp.try('') AS no_scope;
 SET app.tenant_id = '';
@@ -149,8 +151,10 @@ SELECT pg_temp.try('b') AS rolled_back;
 COMMIT;
 RESET ROLE;
 
--- A member of two roles has the scopes of both.
+-- A member of two roles has the scopes of both. The members get EXECUTE directly, so that their calls reach the check
+-- of the scope even if they inherit nothing.
 CREATE ROLE idempotency_test_member IN ROLE idempotency_test_other, idempotency_test_tenant;
+GRANT EXECUTE ON FUNCTION find_request TO idempotency_test_member;
 SET ROLE idempotency_test_member;
 SET app.tenant_id = 'c';
 SELECT pg_temp.try('b') AS b, pg_temp.try('c') AS c, pg_temp.try('a') AS a;
@@ -158,6 +162,7 @@ RESET ROLE;
 -- A NOINHERIT member has neither role's scopes until it runs SET ROLE.
 CREATE ROLE idempotency_test_noinherit NOINHERIT LOGIN
     IN ROLE idempotency_test_other, idempotency_test_tenant;
+GRANT EXECUTE ON FUNCTION find_request TO idempotency_test_noinherit;
 SET SESSION AUTHORIZATION idempotency_test_noinherit;
 SELECT pg_temp.try('b') AS b, pg_temp.try('c') AS c;
 SET ROLE idempotency_test_other;
@@ -198,7 +203,7 @@ SET search_path = public, pg_temp AS $$
 BEGIN
     RETURN (SELECT count(*)::text FROM find_request(scope, 'test:v1', 'none'));
 EXCEPTION WHEN insufficient_privilege THEN
-    RETURN SQLSTATE;
+    RETURN SQLERRM;
 END $$;
 SET ROLE idempotency_test_public;
 SELECT app.look('a') AS a, app.look('b') AS b, pg_temp.try('b') AS himself;
@@ -214,7 +219,7 @@ SELECT app.look('a') AS a, app.look('b') AS b;
 SET ROLE idempotency_test_other;
 SELECT code, reason FROM t.attempt($$SELECT state FROM run_sql_once('b', 'test:v1', 'outer', '{}',
     $c$SELECT state FROM find_request('a', 'test:v1', 'user')$c$)$$);
-SELECT code FROM t.attempt($$SELECT state FROM run_sql_once('b', 'test:v1', 'outer', '{}',
+SELECT code, message FROM t.attempt($$SELECT state FROM run_sql_once('b', 'test:v1', 'outer', '{}',
     'SELECT count(*) FROM idempotency_record')$$);
 SELECT state, response FROM run_sql_once('b', 'test:v1', 'outer', '{}', 'SELECT current_user');
 RESET ROLE;

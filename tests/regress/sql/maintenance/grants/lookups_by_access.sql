@@ -11,7 +11,6 @@ PREPARE request (text) AS SELECT state, response FROM find_request($1, 'charge:v
 PREPARE attempt (text) AS
     SELECT state, request, response, provider_key IS NOT NULL AS has_provider_key, token IS NOT NULL AS has_token
       FROM find_attempt($1, 'charge:v1', 'k');
-\set VERBOSITY sqlstate
 
 SET ROLE regress_reader;
 EXECUTE request('shop');

@@ -28,7 +28,7 @@ RESET ROLE;
 
 -- A role with only USAGE on the schema cannot call the functions, even for a replay, or read the tables.
 SET ROLE idempotency_test_stranger;
-SELECT statement, a.result, a.code
+SELECT statement, a.result, a.code, a.message
   FROM (VALUES
     (1, $$SELECT bank.debit_once(1, 'k', 100)$$),
     (2, $$SELECT bank.debit_once(1, 'k', 101)$$),

@@ -1,6 +1,7 @@
 -- The tables' owner is changed by ALTER TABLE and by REASSIGN OWNED, and roles are renamed. Callers keep working. After
 -- a superuser runs idempotency_sync_owner(), the new owner can grant access, and the old one cannot.
 \i tests/regress/helpers/bare.psql
+\i tests/regress/helpers/rejections.psql
 CREATE ROLE idempotency_test_first;
 CREATE ROLE "idempotency_test Second";
 CREATE ROLE idempotency_test_third;
@@ -17,8 +18,8 @@ INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,s}'), bank.grant_idempotency('idempotency_test_reader', 'read', scopes => '{*}');
 SELECT bank.define_operation('pay:v1', max_key_bytes => 3);
 RESET ROLE;
-CREATE FUNCTION t.calls() RETURNS TABLE (n int, result text, code text) LANGUAGE sql AS $$
-    SELECT v.n, a.result, a.code
+CREATE FUNCTION t.calls() RETURNS TABLE (n int, result text, cause text) LANGUAGE sql AS $$
+    SELECT v.n, a.result, t.cause(a.code, a.reason, a.message)
       FROM (VALUES
         (1, 'bank.debit_once(1, ''k'', 100)'),
         (2, 'bank.debit_once(1, md5(clock_timestamp()::text), 1) IS NOT NULL'),
@@ -86,7 +87,7 @@ SELECT * FROM t.calls();
 RESET ROLE;
 DROP OWNED BY "idempotency_test Second";
 SET ROLE idempotency_test_app;
-SELECT DISTINCT code FROM t.calls();
+SELECT * FROM t.calls();
 RESET ROLE;
 DROP ROLE "idempotency_test Second";
 SELECT * FROM t.held();
@@ -105,7 +106,7 @@ SET ROLE "idempotency_test Bank";
 SELECT role, access, scopes FROM bank.idempotency_grant ORDER BY access;
 SELECT bank.revoke_idempotency('"idempotency_test App"');
 SET ROLE "idempotency_test App";
-SELECT DISTINCT code FROM t.calls();
+SELECT * FROM t.calls();
 SET ROLE "idempotency_test Bank";
 SELECT bank.grant_idempotency('"idempotency_test App"', 'use', scopes => '{1}'), bank.define_operation('pay:v1');
 SET ROLE "idempotency_test App";

@@ -116,7 +116,7 @@ INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.debit_once(1, 'k', 100);
 SET ROLE idempotency_test_weak;
 SELECT code FROM t.attempt('DROP TABLE bank.account');
-SELECT code FROM t.attempt('SELECT balance FROM bank.account');
+SELECT code, message FROM t.attempt('SELECT balance FROM bank.account');
 SELECT code FROM t.attempt('CREATE TABLE bank.account ()');
 ALTER SCHEMA bank RENAME TO moved;
 CREATE SCHEMA bank;

@@ -1,7 +1,7 @@
 -- The extension accesses its tables as their owner. On both access paths, a call fails if plain SQL would fail for the
 -- owner. The owner's schema and table privileges are checked at each call, including those from other roles.
 \i tests/regress/helpers/bare.psql
-\set VERBOSITY sqlstate
+\i tests/regress/helpers/rejections.psql
 CREATE ROLE idempotency_test_owner;
 CREATE ROLE idempotency_test_group;
 SELECT current_database() AS here \gset
@@ -11,7 +11,7 @@ CREATE SCHEMA bank;
 CREATE EXTENSION idempotency SCHEMA bank;
 INSERT INTO bank.account VALUES (1, 1000);
 RESET ROLE;
--- Calls each entry point as a superuser, and returns 'done' or the SQLSTATE for each.
+-- Calls each entry point as a superuser, and returns 'done' or the cause of the error for each.
 CREATE FUNCTION t.doors(tag text,
     OUT debit text, OUT debit_again text, OUT debit_found text, OUT message text, OUT message_again text,
     OUT request text, OUT request_again text, OUT request_found text, OUT abandoned text, OUT accepted text)
@@ -31,7 +31,7 @@ BEGIN
         'SELECT state FROM bank.find_request(''s'', ''test:v1'', ''first'')',
         'SELECT state FROM bank.abandon_request(''s'', ''test:v1'', ''burnt '' || %1$L)',
         'SELECT bank.accept_message(''s'', %1$L)'] LOOP
-        answers := answers || (SELECT coalesce(code, 'done') FROM t.attempt(format(statement, tag)));
+        answers := answers || (SELECT coalesce(t.cause(a.code, a.reason, a.message), 'done') FROM t.attempt(format(statement, tag)) AS a);
     END LOOP;
     debit := answers[1]; debit_again := answers[2]; debit_found := answers[3];
     message := answers[4]; message_again := answers[5];
@@ -54,7 +54,7 @@ BEGIN
     EXECUTE statement;
     RETURN 'done';
 EXCEPTION WHEN OTHERS THEN
-    RETURN SQLSTATE;
+    RETURN t.cause(SQLSTATE, NULL, SQLERRM);
 END $$;
 GRANT USAGE ON SCHEMA t TO PUBLIC;
 \pset format unaligned
@@ -70,7 +70,6 @@ SELECT * FROM t.doors('usage again');
 -- The calls also fail in a new session, which has cached nothing.
 REVOKE USAGE ON SCHEMA bank FROM idempotency_test_owner;
 \c -
-\set VERBOSITY sqlstate
 SELECT * FROM t.doors('no usage, new session');
 -- USAGE inherited from another role is enough, until the membership is revoked.
 GRANT USAGE ON SCHEMA bank TO idempotency_test_group;

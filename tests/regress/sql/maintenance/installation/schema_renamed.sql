@@ -70,7 +70,7 @@ SET ROLE idempotency_test_owner;
 SELECT shop.revoke_idempotency('idempotency_test_app');
 SELECT has_function_privilege('idempotency_test_app', 'shop.debit_once(bigint, text, bigint)', 'EXECUTE') AS may_call;
 SET ROLE idempotency_test_app;
-SELECT DISTINCT code FROM t.calls();
+SELECT DISTINCT code, reason FROM t.calls();
 SET ROLE idempotency_test_owner;
 SELECT shop.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,t}'), shop.grant_idempotency('idempotency_test_app', 'read', scopes => '{*}');
 SELECT shop.alter_operation('pay:v1', max_key_bytes => 4, save_refusals => true, reset => '{retention}');

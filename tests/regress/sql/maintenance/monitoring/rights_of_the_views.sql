@@ -79,7 +79,7 @@ ROLLBACK PREPARED 'idempotency_test_rights';
 ALTER TABLE account ENABLE ROW LEVEL SECURITY;
 CREATE POLICY own_account ON account USING (account_id = current_setting('app.account_id', true)::bigint);
 SET ROLE idempotency_test_monitor;
-SELECT code FROM t.attempt('SELECT count(*) FROM idempotency_keys');
+SELECT code, message FROM t.attempt('SELECT count(*) FROM idempotency_keys');
 RESET ROLE;
 GRANT SELECT ON account TO idempotency_test_monitor;
 SET ROLE idempotency_test_monitor;

@@ -98,7 +98,7 @@ RESET ROLE;
 SELECT FROM revoke_idempotency('idempotency_test_app');
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO idempotency_test_app;
 SET ROLE idempotency_test_app;
-SELECT code FROM t.attempt($$SELECT needs_reconciliation('charge:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT needs_reconciliation('charge:v1')$$);
 RESET ROLE;
 DROP OWNED BY idempotency_test_app;
 DROP ROLE idempotency_test_app;
