@@ -26,10 +26,16 @@ setup
 }
 step commit { COMMIT; }
 
+session dba
+step patient_debits { SELECT FROM configure_operation('debit:v1', jsonb_build_object('wait_timeout', '1 hour')); }
+step patient_credits { SELECT FROM configure_operation('consume:v1', jsonb_build_object('wait_timeout', '1 hour')); }
+step patient_messages { SELECT FROM configure_operation('accept:v1', jsonb_build_object('wait_timeout', '1 hour')); }
+
 # The marker (*) gives the same output whether or not a call blocks for a moment before it fails.
 session retry
 setup { SET idempotency.wait_timeout = -1; }
 step debit { SELECT debit_once(1, 'k', 100); }
+step debit_outcome { SELECT replayed FROM debit_request(1, 'k', 100); }
 step consume { SELECT consume_once('s', md5('k')::uuid, 1, 5); }
 step message { SELECT accept_message('s', 'k'); }
 step batch { SELECT verdict FROM accept_messages('s', ARRAY['k']); }
@@ -52,5 +58,13 @@ step contract_wins { SELECT state FROM reserve_request('s', 'patient:v1', 'k', '
 
 permutation debit(*) consume(*) message(*) batch(*) position(*) positions(*) run(*) reserve(*) abandon(*) attempt(*) argument_wins commit
 permutation session_zero session_applies(*) contract_wins commit
+# Only one built-in operation waits, so a call fails if it follows another operation's contract, or the session.
+permutation session_zero patient_debits debit commit
+permutation session_zero patient_debits debit_outcome commit
+permutation session_zero patient_credits consume commit
+permutation session_zero patient_messages message commit
+permutation session_zero patient_messages batch commit
+permutation session_zero patient_messages position commit
+permutation session_zero patient_messages positions commit
 # Nobody holds the same key in another scope or operation, so these calls do not time out.
 permutation neighbors commit

@@ -48,14 +48,15 @@ SELECT count(*) AS as_before FROM before JOIN idempotency_record AS r USING (sco
 SELECT count(*) FROM idempotency_record;
 
 -- The contract's limits on the sizes of keys, requests and responses apply to attempts.
-SELECT define_operation('small:v1', max_request_bytes => 100, max_response_bytes => 100, max_key_bytes => 3);
+SELECT define_operation('small:v1', max_request_bytes => 100, max_response_bytes => 150, max_key_bytes => 3);
 SELECT state FROM begin_attempt('s', 'small:v1', 'k', '{}', token => :a);
-SELECT n, t.short(statement) FROM (VALUES
+SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM begin_attempt('s', 'small:v1', 'n', to_jsonb(repeat('x', 200)))$$),
     (2, $$SELECT * FROM begin_attempt('s', 'small:v1', 'long', '{}')$$),
     (3, $$SELECT * FROM checkpoint_attempt('s', 'small:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', 'p', to_jsonb(repeat('x', 200)))$$),
     (4, $$SELECT * FROM complete_attempt('s', 'small:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', to_jsonb(repeat('x', 200)))$$),
-    (5, $$SELECT * FROM complete_attempt('s', 'small:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1')$$)) AS v (n, statement) ORDER BY n;
+    (5, $$SELECT * FROM complete_attempt('s', 'small:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '1')$$)) AS v (n, statement),
+    t.tell(statement) AS o ORDER BY n;
 SET idempotency.unknown_operations = refuse;
 SELECT t.short($$SELECT * FROM begin_attempt('s', 'mistyped:v1', 'k', '{}')$$);
 RESET idempotency.unknown_operations;

@@ -4,14 +4,14 @@ SELECT define_operation('a:v1');
 
 -- These intervals are rejected. A year counts as 365.25 days, so they are negative or zero, although
 -- they compare as greater than '0'.
-SELECT setting, string_agg(DISTINCT COALESCE(a.code, 'accepted'), ' ') AS codes
+SELECT setting, string_agg(DISTINCT COALESCE(a.code || ' ' || a.message, 'accepted'), '; ') AS errors
   FROM unnest('{retention,tombstone_retention,retry_window,lease}'::text[]) AS setting,
        unnest('{361 days -1 year,365 days 6 hours -1 year}'::text[]) AS value,
        unnest(ARRAY[$$SELECT define_operation('b:v1', %s => '%s')$$, $$SELECT alter_operation('a:v1', %s => '%s')$$,
                     $$SELECT configure_operation('a:v1', '{"%s": "%s"}')$$]) AS command,
        t.attempt(format(command, setting, value)) AS a
  GROUP BY setting ORDER BY setting COLLATE "C";
-SELECT a.code FROM unnest(ARRAY[
+SELECT a.code, a.message FROM unnest(ARRAY[
     $$configure_operation('a:v1', '{"repeatable_for": "361 days -1 year"}')$$,
     $$configure_operation('a:v1', '{"wait_timeout": "361 days -1 year"}')$$,
     $$begin_attempt('s', 'a:v1', 'k', '{}', lease => '361 days -1 year')$$,

@@ -32,7 +32,7 @@ TABLE t.contract;
 -- Built-in operations accept wait_timeout.
 SELECT count(configure_operation(o, '{"wait_timeout": 0}')) FROM idempotency_built_in_operations() AS o;
 SELECT operation, wait_timeout FROM idempotency_operations WHERE built_in ORDER BY operation;
-SELECT code FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
+SELECT code, message FROM t.attempt($$SELECT configure_operation('debit:v1', '{"repeatable_for": "1 day"}')$$);
 
 -- The table's CHECK constraint lists the columns of 0.3.0 in table order, and the view idempotency_operations has every column.
 SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s, NULL', split_part(c.settings, ', reconcile', 1))) > 0 AS checked,

@@ -81,11 +81,11 @@ SELECT * FROM call('kept digest', '{"amount": 1, "b": [1, 2]}');
 SELECT * FROM call('kept digest', '{"amount": 2, "b": [1, 2]}');
 -- After the size limits are lowered, a completed request that exceeds them still replays. A new one is rejected.
 SELECT * FROM call('a key that is long', '{"amount": 1, "note": "a request that is long"}');
-SELECT define_operation('pay:v1', max_key_bytes => 5, max_request_bytes => 20, max_response_bytes => 5);
+SELECT define_operation('pay:v1', max_key_bytes => 5, max_request_bytes => 20, max_response_bytes => 8);
 SELECT * FROM call('a key that is long', '{"amount": 1, "note": "a request that is long"}');
 SELECT state, replayed FROM find_request('shop', 'pay:v1', 'a key that is long');
 SELECT state, replayed FROM abandon_request('shop', 'pay:v1', 'a key that is long');
-SELECT * FROM call('a new key that is long', '{"amount": 1}');
+SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'a new key that is long', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
 SELECT drop_operation('pay:v1');
 -- A replay returns what was stored at the first call, regardless of the current keep_response.
 SELECT response FROM run_once('shop', 'pay:v1', 'reply', '{"amount": 1}', 'pay(jsonb)');
@@ -108,7 +108,7 @@ SELECT * FROM call('reserved', '{"amount": 1}');
 SELECT define_operation('pay:v1', key_required => false);
 SELECT * FROM call(NULL, '{"amount": 1}');
 SELECT alter_operation('pay:v1', key_required => true);
-SELECT * FROM call(NULL, '{"amount": 1}');
+SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', NULL, '{"amount": 1}', 'pay(jsonb)')$$) AS o;
 -- A record stores the version of the comparison together with its rules.
 SELECT request_key, comparison - 'digest' AS comparison, length(comparison ->> 'digest') AS digest
   FROM idempotency_record WHERE comparison IS NOT NULL ORDER BY request_key;

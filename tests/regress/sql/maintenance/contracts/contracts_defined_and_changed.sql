@@ -72,8 +72,8 @@ SELECT drop_operation('window:v1');
 BEGIN;
 SELECT define_operation('gone:v1', max_key_bytes => 2);
 SELECT alter_operation('order:v1', max_key_bytes => 2);
-SELECT o.code FROM t.outcome($$SELECT * FROM run_once('s', 'gone:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
-SELECT o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
+SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'gone:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
+SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
 ROLLBACK;
 SELECT o.state FROM t.outcome($$SELECT * FROM run_once('s', 'gone:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
 SELECT o.state FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'long', '{}', 'pay(jsonb)')$$) AS o;
@@ -81,10 +81,10 @@ BEGIN;
 SELECT alter_operation('order:v1', max_key_bytes => 2);
 SAVEPOINT s;
 SELECT alter_operation('order:v1', max_key_bytes => 1);
-SELECT o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'ab', '{}', 'pay(jsonb)')$$) AS o;
+SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'ab', '{}', 'pay(jsonb)')$$) AS o;
 ROLLBACK TO s;
-SELECT o.state, o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'ab', '{}', 'pay(jsonb)')$$) AS o;
-SELECT o.state, o.code FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'abc', '{}', 'pay(jsonb)')$$) AS o;
+SELECT o.state, o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'ab', '{}', 'pay(jsonb)')$$) AS o;
+SELECT o.state, o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'order:v1', 'abc', '{}', 'pay(jsonb)')$$) AS o;
 ROLLBACK;
 
 -- Errors for conflicting definitions, for altering or dropping an undefined operation, and for a null name.
@@ -144,24 +144,25 @@ INSERT INTO bad VALUES
     (62, $$keep_response => 'redacted', redacted_request_paths => '{/a}'$$);
 SELECT n, setting, a.code, a.reason, a.message, strpos(a.detail, a.reason) > 0 AS reason_in_detail, a.hint <> '' AS hinted
   FROM bad, t.attempt(format($$SELECT define_operation('bad:v1', %s)$$, setting)) AS a ORDER BY n;
-SELECT count(*) FROM bad, t.attempt(format($$SELECT alter_operation('order:v1', %s)$$, setting)) AS a
- WHERE a.code = '22023' AND a.reason = 'idempotency_invalid_argument';
+SELECT count(*) FROM bad, t.attempt(format($$SELECT alter_operation('order:v1', %s)$$, setting)) AS a,
+       t.attempt(format($$SELECT define_operation('bad:v1', %s)$$, setting)) AS defined
+ WHERE a.code = '22023' AND a.reason = 'idempotency_invalid_argument' AND a.message = defined.message;
 SELECT count(*) FROM bad;
-SELECT a.code, a.reason FROM t.attempt($$INSERT INTO operation_contract (operation, max_key_bytes) VALUES ('sql:v1', 0)$$) AS a;
-SELECT a.code, a.reason FROM t.attempt($$UPDATE operation_contract SET lease = '0'$$) AS a;
-SELECT reset, a.code, a.reason FROM (VALUES
+SELECT a.code, a.reason, a.message FROM t.attempt($$INSERT INTO operation_contract (operation, max_key_bytes) VALUES ('sql:v1', 0)$$) AS a;
+SELECT a.code, a.reason, a.message FROM t.attempt($$UPDATE operation_contract SET lease = '0'$$) AS a;
+SELECT reset, a.code, a.reason, a.message FROM (VALUES
     (1, '{no_such_setting}'), (2, '{retention,operation}'), (3, '{NULL}'), (4, '{""}'), (5, '{Retention}'),
     (6, '{}')) AS v (n, reset),
        t.attempt(format($$SELECT alter_operation('order:v1', reset => %L)$$, reset)) AS a
  ORDER BY n;
 -- In a JSON pointer, a tilde must be followed by 0 or 1.
-SELECT n, a.code, a.reason FROM (VALUES (1, '{/a~2}'), (2, '{/a~}'), (3, '{/a/~/b}'), (4, '{/a~0~1,/~01}')) AS v (n, paths),
+SELECT n, a.code, a.reason, a.message FROM (VALUES (1, '{/a~2}'), (2, '{/a~}'), (3, '{/a/~/b}'), (4, '{/a~0~1,/~01}')) AS v (n, paths),
        t.attempt(format($$SELECT alter_operation('order:v1', ignored_paths => %L)$$, paths)) AS a
  ORDER BY n;
 SELECT ignored_paths FROM idempotency_operations WHERE operation = 'order:v1';
 
 -- Malformed operation names are rejected, and unusual but valid ones are accepted.
-SELECT n, a.code, a.reason FROM (VALUES
+SELECT n, a.code, a.reason, a.message FROM (VALUES
     (1, ''), (2, ' '), (3, 'order'), (4, 'order:1'), (5, 'order:v'), (6, 'Order:v1'), (7, ':v1'), (8, '-order:v1'),
     (9, 'order:v1 '), (10, ' order:v1'), (11, 'order:v1x'), (12, 'a:b:v1'), (13, 'größe:v1'), (14, E'order:v1\n'),
     (15, 'order v:v1'), (16, 'order:V1'), (17, 'order:v-1'), (18, repeat('o', 253) || ':v1')) AS v (n, name),
@@ -186,8 +187,8 @@ SELECT DISTINCT a.code, a.reason, a.message FROM unnest('{debit:v1,consume:v1,ac
     $$SELECT state FROM run_sql_once('s', %L, 'k', '1', 'SELECT 1')$$, $$SELECT state FROM run_once('s', %L, 'k', '1', 'pay(jsonb)')$$,
     $$SELECT state FROM reserve_request('s', %L, 'k', '1')$$]) AS c (call), t.attempt(format(call, operation)) AS a ORDER BY a.message;
 SELECT define_operation('consume:v1', retention => '7 days'), define_operation('accept:v1', retention => '8 days');
-SELECT a.code, a.reason FROM t.attempt($$SELECT alter_operation('consume:v1', max_key_bytes => 10)$$) AS a;
-SELECT a.code, a.reason FROM t.attempt($$INSERT INTO operation_contract (operation, lease) VALUES ('debit:v1', '1 hour')$$) AS a;
+SELECT a.code, a.reason, a.message FROM t.attempt($$SELECT alter_operation('consume:v1', max_key_bytes => 10)$$) AS a;
+SELECT a.code, a.reason, a.message FROM t.attempt($$INSERT INTO operation_contract (operation, lease) VALUES ('debit:v1', '1 hour')$$) AS a;
 SELECT alter_operation('consume:v1', retention => '9 days');
 SELECT operation, built_in, defined, retention FROM idempotency_operations WHERE built_in ORDER BY operation;
 SELECT drop_operation('consume:v1'), drop_operation('accept:v1');
@@ -218,18 +219,16 @@ SELECT statement, a.result, a.code, a.reason, a.message FROM (VALUES
  ORDER BY n;
 INSERT INTO account VALUES (1, 1000);
 SELECT debit_once(1, 'k', 100);
-SELECT a.code FROM t.attempt($$SET idempotency.unknown_operations = 'perhaps'$$) AS a;
+SELECT a.code, a.message FROM t.attempt($$SET idempotency.unknown_operations = 'perhaps'$$) AS a;
 RESET idempotency.unknown_operations;
 CREATE ROLE app;
 SELECT grant_idempotency('app', 'use', scopes => '{*}');
-\set VERBOSITY sqlstate
 SET ROLE app;
 SET idempotency.unknown_operations = 'allow';
 SELECT define_operation('mine:v1');
 SELECT alter_operation('order:v1', max_key_bytes => 1);
 SELECT drop_operation('order:v1');
 RESET ROLE;
-\set VERBOSITY terse
 SELECT revoke_idempotency('app');
 
 -- Two edge cases work: a two-dimensional array of paths is read as one list, and a lease that passes the check as 30

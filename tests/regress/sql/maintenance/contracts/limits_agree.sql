@@ -9,7 +9,8 @@ CREATE FUNCTION t.key() RETURNS text LANGUAGE sql RETURN 'k' || nextval('t.keys'
 CREATE FUNCTION t.nested(levels int) RETURNS jsonb LANGUAGE sql
 RETURN (repeat('{"a":', levels) || '1' || repeat('}', levels))::jsonb;
 
--- Each call must accept the documented limit in place of %s, and reject the limit plus one.
+-- Each call must accept the documented limit in place of %s, and reject the limit plus one with an error that names it.
+-- An operation's name has one error for both its length and its form.
 CREATE TABLE t.probe (name, call) AS VALUES
     ('Scope, operation, subscriber, stream or message ID', $$accept_message(repeat('s', %s), t.key())$$),
     ('Scope, operation, subscriber, stream or message ID', $$define_operation(lpad(':v1', %s, 'a'))$$),
@@ -32,9 +33,10 @@ SELECT lease_until BETWEEN now() + o.lease AND clock_timestamp() + o.lease AS ha
   FROM begin_attempt('s', 'a:v1', 'noted', '1', token => md5('')::uuid),
        (SELECT substring(:'reference' FROM 'default lease is (\d+ seconds)')::interval) AS o (lease);
 
-SELECT name, p.call, most.message AS at_the_limit, more.code AS above_the_limit
+SELECT name, p.call, most.message AS at_the_limit, more.message AS above_the_limit
   FROM t.probe AS p FULL JOIN t.documented AS d USING (name),
        t.attempt('SELECT ' || format(p.call, d.value)) AS most, t.attempt('SELECT ' || format(p.call, d.value + 1)) AS more
- WHERE most.code = '22023' OR more.code IS DISTINCT FROM '22023' OR d.value IS NULL;
+ WHERE most.code = '22023' OR more.code IS DISTINCT FROM '22023' OR d.value IS NULL
+    OR more.message !~ format('\m(%s|%s MiB)\M|^operation must be a name', d.value, d.value / 1048576);
 
 DROP EXTENSION idempotency CASCADE;

@@ -2,7 +2,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
-SELECT define_operation('small:v1', max_key_bytes => 5, max_request_bytes => 40, max_response_bytes => 40);
+SELECT define_operation('small:v1', max_key_bytes => 5, max_request_bytes => 40, max_response_bytes => 45);
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     (1, '12345', '{"amount": 1}'::jsonb), (2, '123456', '{"amount": 1}'), (3, 'äöx', '{"amount": 1}'), (4, 'äöü', '{"amount": 1}'),
     (5, repeat('k', 300), '{"amount": 1}'), (6, 'k6', '{"amount": 1, "note": "a longer request"}'),
@@ -24,14 +24,14 @@ SELECT state, replayed, response FROM run_once('s', 'small:v1', 'long', '{"amoun
 -- That error is not stored as a refusal, even if refusal_sqlstates lists its SQLSTATE. complete_request() and
 -- refuse_request() also reject an oversized response.
 SELECT alter_operation('small:v1', save_refusals => true, refusal_sqlstates => '{P0001,22023}');
-SELECT o.state, o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'small:v1', 'long2', '{"amount": 100}', 'pay_and_talk(jsonb)')$$) AS o;
+SELECT o.state, o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'small:v1', 'long2', '{"amount": 100}', 'pay_and_talk(jsonb)')$$) AS o;
 SELECT count(*) FROM find_request('s', 'small:v1', 'long2');
 SELECT count(*) AS payments FROM payment;
 BEGIN;
 SELECT state FROM reserve_request('s', 'small:v1', 'open', '{}');
 SAVEPOINT s;
-SELECT o.code, o.reason FROM t.outcome(format($$SELECT * FROM complete_request(%L)$$, to_jsonb(repeat('x', 100)))) AS o;
-SELECT o.code, o.reason FROM t.outcome(format($$SELECT * FROM refuse_request('s', 'small:v1', 'open', %L)$$, to_jsonb(repeat('x', 100)))) AS o;
+SELECT o.code, o.reason, o.message FROM t.outcome(format($$SELECT * FROM complete_request(%L)$$, to_jsonb(repeat('x', 100)))) AS o;
+SELECT o.code, o.reason, o.message FROM t.outcome(format($$SELECT * FROM refuse_request('s', 'small:v1', 'open', %L)$$, to_jsonb(repeat('x', 100)))) AS o;
 -- The reservation is still open, and can be completed with a smaller response.
 SELECT state FROM complete_request('"short"');
 COMMIT;

@@ -26,6 +26,18 @@ SELECT state, request FROM begin_attempt('s', 'secret:v1', 'a', '{"card": "4111"
 SELECT state, request FROM begin_attempt('s', 'secret:v1', 'a', '{"card": "4111"}');
 SELECT request FROM idempotency_record WHERE request_key = 'a';
 
+-- keep_request has no effect on a refusal's texts, and keep_response has none on the request.
+SELECT define_operation('no-request:v1', keep_request => 'nothing', save_refusals => true),
+       define_operation('no-response:v1', keep_response => 'nothing', save_refusals => true);
+SELECT o, state FROM unnest('{no-request:v1,no-response:v1}'::text[]) AS o, run_once('s', o, 'k', '{"card": "4111"}', 'pay(jsonb)');
+SELECT operation, request, message FROM idempotency_record WHERE operation LIKE 'no-%' ORDER BY operation;
+
+-- A worker's retry of complete_attempt() is compared under keep_response, whatever keep_request is.
+SELECT define_operation('token:v1', keep_request => 'digest', keep_response => 'redacted', redacted_response_paths => '{/token}');
+SELECT state FROM begin_attempt('s', 'token:v1', 'k', '1', token => md5('')::uuid);
+SELECT replayed FROM complete_attempt('s', 'token:v1', 'k', md5('')::uuid, '{"token": 1}');
+SELECT replayed FROM complete_attempt('s', 'token:v1', 'k', md5('')::uuid, '{"token": 1}');
+
 -- If the stored request was set to NULL by hand, a different request is still a mismatch.
 UPDATE idempotency_record SET request = NULL WHERE operation = 'ignoring:v1';
 SELECT a.code, a.reason FROM t.attempt($$SELECT run_once('s', 'ignoring:v1', 'k', '{"total": 99}', 'echo(jsonb)')$$) AS a;
