@@ -83,6 +83,15 @@ BEGIN
            SELECT 'CREATE on schema public'
             WHERE has_schema_privilege(r.oid, 'public', 'CREATE')
            UNION ALL
+           -- A schema with the owner's name would precede public in the
+           -- owner's search_path.
+           SELECT 'CREATE on the database'
+            WHERE has_database_privilege(r.oid, current_database(),
+                                         'CREATE')
+           UNION ALL
+           -- On PostgreSQL 15, such a role can join webhook.
+           SELECT 'CREATEROLE' WHERE r.rolcreaterole
+           UNION ALL
            SELECT 'write access to ' || name
              FROM unnest('{public.ledger, public.hold,
                            idempotency.account}'::text[]) AS name

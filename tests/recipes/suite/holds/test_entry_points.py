@@ -18,6 +18,15 @@ BYPASSES = [
     "UPDATE hold SET amount = 5000",
     "CREATE TABLE billing.mine ()",
 ]
+# Each statement gives a privilege to PUBLIC, or to a role of which webapp is a member.
+REMAINING_PRIVILEGES = {
+    "CREATE on schema public": "GRANT CREATE ON SCHEMA public TO PUBLIC",
+    "CREATE on the database": "GRANT ALL ON DATABASE shop TO attempts",
+    "CREATEROLE": "ALTER ROLE attempts CREATEROLE",
+    "write access to public.hold": "GRANT UPDATE (amount) ON hold TO attempts",
+    "EXECUTE on idempotency.consume_once": f"""
+        SET ROLE {OWNER}; SELECT idempotency.grant_idempotency('attempts', 'use', '{{*}}')""",
+}
 WEBHOOK_CALLS = ["SELECT billing.top_up('pay-2', 1, 5)"]
 WEBAPP_CALLS = [
     "SELECT billing.open_account(3)",
@@ -85,21 +94,13 @@ def test_wrappers_ignore_temporary_objects(admin, app):
     assert row_versions(admin) == before
 
 
-def test_file_rejects_a_remaining_bypass(admin):
-    def check_rejected(privilege):
+@pytest.mark.parametrize("privilege", REMAINING_PRIVILEGES)
+def test_file_rejects_a_remaining_bypass(admin, privilege):
+    admin.execute("GRANT attempts TO webapp")
+    try:
+        admin.execute(f"{REMAINING_PRIVILEGES[privilege]}; RESET ROLE")
         with pytest.raises(RuntimeError, match=f"could still create credits: role \\w+ has {privilege}"):
             follow(RESTRICT)
         assert count(admin, "pg_namespace WHERE nspname = 'billing'") == 0
-
-    admin.execute("GRANT CREATE ON SCHEMA public TO PUBLIC")
-    check_rejected("CREATE on schema public")
-    admin.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT attempts TO webapp")
-    try:
-        admin.execute("GRANT UPDATE (amount) ON hold TO attempts")
-        check_rejected("write access to public.hold")
-        admin.execute("REVOKE ALL ON hold FROM attempts")
-        with login(OWNER) as owner:
-            owner.execute("SELECT idempotency.grant_idempotency('attempts', 'use', '{*}')")
-        check_rejected("EXECUTE on idempotency.consume_once")
     finally:
-        admin.execute("REVOKE attempts FROM webapp")
+        admin.execute("REVOKE attempts FROM webapp; ALTER ROLE attempts NOCREATEROLE")
