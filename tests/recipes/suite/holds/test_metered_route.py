@@ -7,7 +7,7 @@ import pytest
 from faults import PATIENCE, count, failing, until, value
 from flask import Flask, g
 from flask_sqlalchemy import SQLAlchemy
-from holding import RESTRICT, balance, expire, sweep, top_up
+from holding import RESTRICT, balance, expire, hold, isolate, sweep, top_up
 from manual import Recipe, blocks, run
 from pg_idempotency.flask import Idempotency
 from prepaid import OWNER, README, follow, login
@@ -124,6 +124,21 @@ def test_provider_hangs_until_the_hold_has_expired(admin, serve, provider):
             provider.resume.set()
     assert first.result().text == PIECE * PIECES
     assert balance(admin) == 1000 - COST
+
+
+def test_concurrent_booking_does_not_fail_the_settlement(admin, app, serve, provider, monkeypatch):
+    isolate(monkeypatch, "repeatable read")
+    post = serve()
+    provider.resume.clear()
+    with ThreadPoolExecutor() as threads:
+        first = threads.submit(post)
+        until(lambda: provider.calls)
+        with app.transaction():
+            hold(app, 50)
+            provider.resume.set()
+            until(lambda: count(admin, "pg_locks WHERE NOT granted"))
+    assert first.result().text == PIECE * PIECES
+    assert balance(admin) == 1000 - 50 - COST
 
 
 @pytest.mark.parametrize("error", [ConnectionResetError, SystemExit], ids=["provider", "worker"])

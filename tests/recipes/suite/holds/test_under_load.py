@@ -42,7 +42,7 @@ class Session:
             except errors.RaiseException as error:
                 assert error.diag.message_primary == "insufficient balance"
                 return [None]
-            except (errors.SerializationFailure, errors.DeadlockDetected):
+            except errors.SerializationFailure:
                 return None
             except psycopg.OperationalError:
                 if not (self.connection and self.connection.broken):
