@@ -1,6 +1,7 @@
-"""WSGI middleware replaces the server's stream with a decompressor, in Django and Flask."""
+"""WSGI middleware replaces the server's stream with a decompressor or another wrapper, in Django and Flask."""
 
 import bz2
+import copy
 import gzip
 import io
 import lzma
@@ -8,7 +9,7 @@ import lzma
 import flask
 import pytest
 from attempt_support import route
-from body_support import MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
+from body_support import CUT, MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
 from django.core.handlers.wsgi import WSGIHandler
 from django.http import HttpResponse
 
@@ -84,3 +85,41 @@ def test_whole_request_is_protected(case, mode, framework, compressed):
     assert (first.status, first.body) == (200, EVENTS)
     assert compressed(send, EVENTS, **length).replayed
     assert compressed(send, OTHER_EVENTS, **length).problem == MISMATCH
+
+
+class CustomStream(Socket):
+    """It has no seekable(), so the Flask adapter counts its bytes."""
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        pass
+
+    def __len__(self):
+        return len(self._data.getvalue()) - self.position
+
+
+def read_in_block(stream):
+    with stream as opened:
+        return opened.read()
+
+
+STREAM_USES = {
+    "with": read_in_block,
+    "len": lambda stream: stream.read(len(stream)),
+    "copy": lambda stream: copy.copy(stream).read(),
+    "isinstance": lambda stream: stream.read() if isinstance(stream, CustomStream) else b"",
+}
+
+
+@pytest.mark.parametrize("use", STREAM_USES)
+def test_unprotected_route_of_flask_can_use_the_special_methods_of_its_stream(use):
+    send = unprotected_flask(lambda: STREAM_USES[use](flask.request.stream))
+    response = send(EVENTS, JSON, key=None, stream=CustomStream(EVENTS))
+    assert (response.status, response.body) == (200, EVENTS)
+
+
+@both_modes
+def test_cut_is_noticed_in_a_stream_that_is_false_at_its_end(case, mode):
+    assert flask_sender(case, mode, pytest.fail)(EVENTS, JSON, stream=CustomStream(EVENTS[:-1])).problem == CUT

@@ -4,6 +4,7 @@ If a server sets wsgi.input_terminated, as gunicorn does, Werkzeug does not comp
 before_request function can parse a part of a form, which leaves no trace. This module therefore counts the bytes.
 """
 
+from functools import lru_cache
 from typing import Any
 from wsgiref.types import WSGIEnvironment
 
@@ -19,7 +20,7 @@ _INPUT = "pg_idempotency.input"
 def is_cut(environ: WSGIEnvironment) -> bool:
     """Whether the server's stream has ended before its Content-Length."""
     counted: _CountedInput | None = environ.get(_INPUT)
-    return bool(counted and counted.has_ended and counted.missing > 0)
+    return counted is not None and counted.has_ended and counted.missing > 0
 
 
 @request_started.connect
@@ -30,8 +31,8 @@ def _count_input(_app: object, **_details: object) -> None:
     # A sub-request with a copy of the environ has its own stream, or one that has been read.
     environ.pop(_INPUT, None)
     # request.content_length would cache a value that a before_request function may still correct.
-    if can_be_cut(environ["wsgi.input"]) and (length := get_content_length(environ)):
-        environ["wsgi.input"] = environ[_INPUT] = _CountedInput(environ["wsgi.input"], length)
+    if can_be_cut(stream := environ["wsgi.input"]) and (length := get_content_length(environ)):
+        environ["wsgi.input"] = environ[_INPUT] = _counting_class(stream.__class__)(stream, length)
 
 
 class _CountedInput:
@@ -59,3 +60,16 @@ class _CountedInput:
     def __next__(self) -> Any:
         self.missing = 0
         return next(self._stream)
+
+
+@lru_cache
+def _counting_class(stream_class: type) -> type[_CountedInput]:
+    """Adds the stream's special methods, such as those for `with` and len(), because they bypass __getattr__."""
+
+    def forward(name: str) -> Any:
+        return lambda counted, *arguments, **keywords: counted.__getattr__(name)(*arguments, **keywords)
+
+    special = {name for name in dir(stream_class) if name.startswith("__") and callable(getattr(stream_class, name, 0))}
+    # __reduce_ex__ serves copy.copy(), and __class__ serves isinstance(). Only the stream itself may run its __del__.
+    members = {name: forward(name) for name in special - {*dir(_CountedInput), "__del__"} | {"__reduce_ex__"}}
+    return type(_CountedInput.__name__, (_CountedInput,), members | {"__class__": stream_class})
