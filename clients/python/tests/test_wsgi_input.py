@@ -5,13 +5,15 @@ import copy
 import gzip
 import io
 import lzma
+import socket
 
 import flask
 import pytest
 from attempt_support import route
-from body_support import CUT, MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
+from body_support import CUT, FORM, MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
 from django.core.handlers.wsgi import WSGIHandler
 from django.http import HttpResponse
+from werkzeug.wsgi import LimitedStream
 
 JSON = "application/json"
 EVENTS, OTHER_EVENTS = (str([number] * 1000).encode() for number in (1, 2))
@@ -35,6 +37,7 @@ DECOMPRESSORS = {
     "bz2": (bz2.compress, bz2.open),
     "gzip": (gzip.compress, gzip.open),
     "unseekable": (gzip.compress, lambda stream: io.BufferedReader(Unseekable(gzip.open(stream)))),
+    "limited": (gzip.compress, lambda stream: LimitedStream(gzip.open(stream), 1_000_000, is_max=True)),
 }
 
 
@@ -85,6 +88,33 @@ def test_whole_request_is_protected(case, mode, framework, compressed):
     assert (first.status, first.body) == (200, EVENTS)
     assert compressed(send, EVENTS, **length).replayed
     assert compressed(send, OTHER_EVENTS, **length).problem == MISMATCH
+
+
+@both_modes
+def test_cut_is_noticed_if_the_server_passes_its_socket_as_a_file(case, mode):
+    """Phusion Passenger and wsgiref do so."""
+    send = django_sender(case, mode, lambda request: request.body)
+    client, server = socket.socketpair()
+    with client:
+        client.sendall(b"count=1")
+    with server, server.makefile("rb") as stream:
+        assert send(b"count=12", FORM, stream=stream).problem == CUT
+    assert send(b"count=12", FORM).body == b"count=12"
+
+
+@both_modes
+@pytest.mark.parametrize("framework", ["django", "flask"])
+def test_cut_is_noticed_behind_a_size_limit(case, mode, framework):
+    def parse_form_first(app):
+        app.before_request(lambda: flask.request.form.get("csrf_token"))
+
+    if framework == "django":
+        send = django_sender(case, mode, lambda request: request.POST["count"])
+    else:
+        send = flask_sender(case, mode, lambda request: request.form["count"], prepare=parse_form_first)
+    stream = LimitedStream(Socket(b"count=1"), 1_000_000, is_max=True)
+    assert send(b"count=12", FORM, stream=stream).problem == CUT
+    assert send(b"count=12", FORM).body == b"12"
 
 
 class CustomStream(Socket):

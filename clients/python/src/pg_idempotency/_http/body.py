@@ -1,7 +1,9 @@
 """Recognizes a request body that is cut or could not be read. Its fingerprint would not identify the request."""
 
 import re
+from socket import SocketIO
 
+from .._support.private_names import without_size_limit
 from ..errors import ConfigurationError, InvalidArgumentError, setup_error
 
 # This leaves room for a preamble, and for delimiters with the longest boundary, which has 70 characters.
@@ -23,11 +25,12 @@ def already_read_error(remedy: str) -> ConfigurationError:
 def can_be_cut(wsgi_input: object) -> bool:
     """Whether a WSGI stream that ends before its Content-Length proves a broken connection.
 
-    A production server that reads from the socket on demand has a stream without seekable(). A file has that method,
-    and can be a buffered body, a test's data or the output of a decompressor, so its length proves nothing.
+    A server that reads on demand passes either a stream without seekable(), or its socket as a file. Any other file
+    can be a buffered body, a test's data or the output of a decompressor, so its length proves nothing.
     """
+    stream = without_size_limit(wsgi_input)
     # Do not call the method: lzma and bz2 pass the call on to the server's stream, and so raise an error.
-    return not hasattr(wsgi_input, "seekable")
+    return not hasattr(stream, "seekable") or isinstance(getattr(stream, "raw", None), SocketIO)
 
 
 def is_last_read(data: bytes, size: int | None = None, *_others: object) -> bool:

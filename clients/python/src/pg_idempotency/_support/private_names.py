@@ -44,6 +44,7 @@ OPTIONAL = [
     "starlette.concurrency to_thread",  # The FastAPI adapter wraps run_sync in that module of AnyIO.
     "starlette.requests:Request _form _get_form",
     "werkzeug.wrappers.request:Request _cached_data _get_stream_for_parsing _load_form_data",
+    "werkzeug.wsgi:LimitedStream _stream",
 ]
 _LISTENERS = "sqlalchemy.event.attr._ListenerCollection"
 _listening = Lock()
@@ -195,6 +196,12 @@ def request_stream(request: object) -> object:
 def stream_position(limited_stream: Any) -> int:
     """Never raises, because requests without a key get here too."""
     return int(getattr(limited_stream, "_pos", limited_stream.limit))
+
+
+def without_size_limit(stream: object) -> object:
+    """Returns the source of Werkzeug's LimitedStream, or any other stream itself. Never raises."""
+    is_limited = isinstance(stream, getattr(sys.modules.get("werkzeug.wsgi"), "LimitedStream", ()))
+    return getattr(stream, "_stream", stream) if is_limited else stream
 
 
 def has_lost_body(request: object) -> bool:
