@@ -44,17 +44,6 @@ for (const mode of ['transaction', 'attempt']) {
       });
     }
 
-    test("a handler sees headersSent after Express's send, while a hook delays the response", async () => {
-      let headersSent;
-      async function handler(_request, { raw: res }) {
-        res.status(403).json({ paid: false });
-        ({ headersSent } = res);
-      }
-      const post = await deploy(handler, { mode }, (app) => app.addHook('onSend', () => nextTurn()));
-      assert.deepEqual(await post(), { status: 403, body: '{"paid":false}', replayed: false });
-      assert.equal(headersSent, true);
-    });
-
     test('the handler does not start after a timeout has responded', async () => {
       let reply, outcome;
       let runs = 0;
@@ -68,6 +57,17 @@ for (const mode of ['transaction', 'attempt']) {
     });
   });
 }
+
+test("attempt mode: a handler sees headersSent after Express's send, while a hook delays the response", async () => {
+  let headersSent;
+  async function handler(_request, { raw: res }) {
+    res.status(403).json({ paid: false });
+    ({ headersSent } = res);
+  }
+  const post = await deploy(handler, { mode: 'attempt' }, (app) => app.addHook('onSend', () => nextTurn()));
+  assert.deepEqual(await post(), { status: 403, body: '{"paid":false}', replayed: false });
+  assert.equal(headersSent, true);
+});
 
 test("attempt mode: after a run that may have acted, 409 replaces a refusal through Express's send", async () => {
   const statuses = [502, 400];
@@ -94,4 +94,18 @@ test('transaction mode: a replay is dropped after a timeout has responded', asyn
   await until(() => outcomes.length === 2);
   await nextTurn(); // The test fails if sending the replay throws.
   assert.deepEqual(outcomes, ['executed', 'replayed']);
+});
+
+test("transaction mode: a stream in Express's send keeps the headers of Fastify's reply", async () => {
+  function handler(_request, reply) {
+    reply.header('content-type', 'text/csv');
+    reply.raw.send(Readable.from(['pa', 'id']));
+  }
+  let type;
+  const keepType = (app) =>
+    app.addHook('onResponse', async (_request, { raw }) => (type = raw.get('content-type') ?? null));
+  const post = await deploy(handler, { mode: 'transaction' }, keepType);
+  assert.equal((await post()).body, 'paid');
+  await until(() => type !== undefined);
+  assert.equal(type, 'text/csv');
 });

@@ -20,7 +20,7 @@ const flag = (name: string, read: (held: HeldResponse) => boolean): PropertyDesc
     return this[HELD] ? read(this[HELD]) : (Reflect.get(Object.getPrototypeOf(this), name, this) as boolean);
   },
 });
-const HEADERS_SENT = flag('headersSent', (held) => held.started || held.isFailing || held.isSendCalled?.() === true);
+const HEADERS_SENT = flag('headersSent', (held) => held.started || held.isFailing);
 const WRITABLE_ENDED = flag('writableEnded', (held) => held.ended || held.isFailing);
 
 export class HeldResponse {
@@ -31,8 +31,6 @@ export class HeldResponse {
    * the response appears to be sent: a handler may test that to decide whether to continue.
    */
   isFailing = false;
-  /** The getter that @fastify/express has put in place of `headersSent`. A handler may test it after Express's `send`. */
-  isSendCalled?: () => boolean;
 
   readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
@@ -87,8 +85,6 @@ export class HeldResponse {
 
     const { writeHead, write, end, flushHeaders, destroy } = response;
     this.original = { writeHead, write, end, flushHeaders, destroy };
-    const ownGetter = Object.getOwnPropertyDescriptor(response, 'headersSent')?.get;
-    if (ownGetter !== HEADERS_SENT.get) this.isSendCalled = ownGetter?.bind(response);
     response[HELD] = this;
     Object.defineProperty(response, 'headersSent', HEADERS_SENT);
     Object.defineProperty(response, 'writableEnded', WRITABLE_ENDED);
