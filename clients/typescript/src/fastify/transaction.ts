@@ -41,9 +41,10 @@ const MUTATORS = ['send', 'code', 'status', 'header', 'removeHeader', 'hijack', 
 /**
  * Makes the reply ignore the handler, as it does after a response, until the returned function is called. During an
  * onError hook, `send` throws, and that ends the process if Fastify itself calls it for an async handler's result.
+ * The returned function also restores `then`, so that `delayAwait` does not delay the error handler.
  */
 function mute(reply: FastifyReply): () => void {
-  const original = Object.fromEntries(MUTATORS.map((name) => [name, reply[name]]));
+  const original = Object.fromEntries([...MUTATORS, 'then' as const].map((name) => [name, reply[name]]));
   const skip = () => reply;
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
   return () => void Object.assign(reply, original);

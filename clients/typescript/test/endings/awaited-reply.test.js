@@ -58,6 +58,20 @@ for (const isHttp2 of [false, true]) {
       });
     }
 
+    test('an error handler can await a reply that it has hijacked, before it responds', async () => {
+      async function errorHandler(error, _request, reply) {
+        await reply.hijack();
+        reply.raw.writeHead(error.statusCode).end();
+      }
+      let status;
+      async function handler({ reply }) {
+        await reply.send(notFound());
+        status = reply.raw.statusCode;
+      }
+      await runToEnd(isHttp2, handler, { errorHandler });
+      assert.equal(status, 404);
+    });
+
     test('the handler continues when the adapter has responded to a deadlock', async () => {
       let isSent;
       await runToEnd(isHttp2, async ({ reply, leave }) => {
