@@ -101,7 +101,9 @@ export function inTransaction(
           const responded = (onResponse = delayAwait(reply, () => exchange.hasClientLeft()));
           const resume = () => {
             unmute();
-            wrap(reply.raw, 'end', (args, end) => (responded(), end(...args)));
+            // On HTTP/2, a destroyed response also finishes. Fastify destroys a streamed one when its client leaves.
+            const endings = request.raw.httpVersionMajor === 2 ? ['end', 'destroy'] : ['end'];
+            for (const name of endings) wrap(reply.raw, name, (args, call) => (responded(), call(...args)));
             next();
             if (reply.sent) responded(); // The error handler has hijacked the reply, or other code has responded.
           };

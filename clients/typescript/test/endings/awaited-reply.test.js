@@ -112,3 +112,17 @@ for (const isHttp2 of [false, true]) {
     });
   });
 }
+
+test('HTTP/2: the handler continues when the error handler has destroyed the response', async () => {
+  const events = [];
+  function errorHandler(_error, _request, reply) {
+    reply.raw.destroy();
+    events.push('destroyed');
+  }
+  async function handler({ reply }) {
+    await reply.send(notFound());
+    events.push('handler continues');
+  }
+  await runToEnd(true, handler, { errorHandler });
+  assert.deepEqual(events, ['destroyed', 'handler continues']);
+});
