@@ -11,7 +11,8 @@ pytestmark = pytest.mark.hosted
 
 [INSTALL] = steps("hosted", "Install")
 [SWITCH] = steps("switch-editions", "Move to the extension")
-LIST_ADDITIONS, MOVE_BACK = steps("switch-editions", "Move from the extension")
+LIST_ADDITIONS = (ROOT / "examples/added-objects/list.sql").read_text()
+[MOVE_BACK] = steps("switch-editions", "Move from the extension")
 REMOVE, REINSTALL = steps("switch-editions", "Remove the extension")
 RELEASES = sorted(path.parent.name for path in ROOT.glob("tests/upgrade/*/hosted.sql"))
 
