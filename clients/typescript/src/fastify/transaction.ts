@@ -41,10 +41,9 @@ const MUTATORS = ['send', 'code', 'status', 'header', 'removeHeader', 'hijack', 
 /**
  * Makes the reply ignore the handler, as it does after a response, until the returned function is called. During an
  * onError hook, `send` throws, and that ends the process if Fastify itself calls it for an async handler's result.
- * The returned function also restores `then`, so that `delayAwait` does not delay the error handler.
  */
 function mute(reply: FastifyReply): () => void {
-  const original = Object.fromEntries([...MUTATORS, 'then' as const].map((name) => [name, reply[name]]));
+  const original = Object.fromEntries(MUTATORS.map((name) => [name, reply[name]]));
   const skip = () => reply;
   for (const name of MUTATORS) Reflect.set(reply, name, skip);
   return () => void Object.assign(reply, original);
@@ -53,11 +52,14 @@ function mute(reply: FastifyReply): () => void {
 /**
  * Makes a handler that awaits the reply wait for the real response to its error, although the reply appears sent. The
  * response's events do not show that once the client has left, so the caller reports it with the returned function.
+ * Once `isReallySent`, the reply behaves as usual, because an error handler may await it between `hijack` and `end`.
  */
-function delayAwait(reply: FastifyReply, hasClientLeft: () => boolean): () => void {
+function delayAwait(reply: FastifyReply, hasClientLeft: () => boolean, isReallySent: () => boolean): () => void {
   let onResponse!: () => void;
   const responded = new Promise<void>((resolve) => (onResponse = resolve));
-  const then = (fulfilled: () => void) => {
+  const usual = reply.then.bind(reply);
+  const then: typeof usual = (fulfilled, rejected) => {
+    if (isReallySent()) return usual(fulfilled, rejected);
     const onClose = () => void responded.then(fulfilled);
     if (hasClientLeft()) onClose();
     else finished(reply.raw, onClose);
@@ -98,9 +100,12 @@ export function inTransaction(
         handleError = replaceResponse;
         const onError: Protected[typeof ON_ERROR] = (error, next) => {
           const unmute = mute(reply);
-          const responded = (onResponse = delayAwait(reply, () => exchange.hasClientLeft()));
+          let isResumed = false;
+          const isReallySent = () => isResumed && reply.sent;
+          const responded = (onResponse = delayAwait(reply, () => exchange.hasClientLeft(), isReallySent));
           const resume = () => {
             unmute();
+            isResumed = true;
             // On HTTP/2, a destroyed response also finishes. Fastify destroys a streamed one when its client leaves.
             const endings = request.raw.httpVersionMajor === 2 ? ['end', 'destroy'] : ['end'];
             for (const name of endings) wrap(reply.raw, name, (args, call) => (responded(), call(...args)));

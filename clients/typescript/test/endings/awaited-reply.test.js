@@ -97,6 +97,28 @@ for (const isHttp2 of [false, true]) {
       assert.deepEqual(events, ['hook ends', 'handler continues']);
     });
 
+    test('the handler can begin to await its error while the error handler runs', async () => {
+      const events = [];
+      let isAwaiting;
+      async function errorHandler(error) {
+        events.push('error handler begins');
+        await until(() => isAwaiting);
+        await nextTurn();
+        events.push('error handler ends');
+        return error.message;
+      }
+      async function handler({ reply, leave }) {
+        await leave();
+        reply.send(notFound());
+        await until(() => events.length);
+        isAwaiting = true;
+        await reply;
+        events.push('handler continues');
+      }
+      await runToEnd(isHttp2, handler, { errorHandler });
+      assert.deepEqual(events, ['error handler begins', 'error handler ends', 'handler continues']);
+    });
+
     test('the handler can await a success after the client has left during the transaction', async () => {
       let outcome;
       await runToEnd(isHttp2, async ({ reply, leave, served }) => {
