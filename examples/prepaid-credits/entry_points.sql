@@ -80,8 +80,9 @@ BEGIN
     SELECT format('role %s has %s', r.oid::regrole, p.privilege)
       INTO bypass
       FROM pg_roles AS r, LATERAL (
-           SELECT 'CREATE on schema public'
-            WHERE has_schema_privilege(r.oid, 'public', 'CREATE')
+           SELECT 'CREATE on schema ' || name
+             FROM unnest(current_schemas(false) || '{public}') AS name
+            WHERE has_schema_privilege(r.oid, name, 'CREATE')
            UNION ALL
            -- A schema with the owner's name would precede public in the
            -- owner's search_path.

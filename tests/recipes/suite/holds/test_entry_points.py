@@ -21,6 +21,7 @@ BYPASSES = [
 # Each statement gives a privilege to PUBLIC, or to a role of which webapp is a member.
 REMAINING_PRIVILEGES = {
     "CREATE on schema public": "GRANT CREATE ON SCHEMA public TO PUBLIC",
+    f"CREATE on schema {OWNER}": f"CREATE SCHEMA AUTHORIZATION {OWNER}; GRANT ALL ON SCHEMA {OWNER} TO PUBLIC",
     "CREATE on the database": "GRANT ALL ON DATABASE shop TO attempts",
     "CREATEROLE": "ALTER ROLE attempts CREATEROLE",
     "write access to public.hold": "GRANT UPDATE (amount) ON hold TO attempts",
