@@ -13,6 +13,7 @@ from attempt_support import route
 from body_support import CUT, FORM, MISMATCH, Socket, both_modes, django_sender, flask_sender, wsgi_sender
 from django.core.handlers.wsgi import WSGIHandler
 from django.http import HttpResponse
+from werkzeug.test import create_environ
 from werkzeug.wsgi import LimitedStream
 
 JSON = "application/json"
@@ -75,6 +76,14 @@ def test_unprotected_route_of_flask_may_have_an_integer_as_content_length():
     send = unprotected_flask(lambda: flask.request.environ["wsgi.input"].read())
     response = send(EVENTS, JSON, key=None, stream=io.BytesIO(EVENTS), CONTENT_LENGTH=len(EVENTS))
     assert (response.status, response.body) == (200, EVENTS)
+
+
+def test_unprotected_route_of_flask_may_lack_an_input():
+    app = flask.Flask(__name__)
+    app.post("/")(lambda: "done")
+    environ = create_environ(method="POST", environ_overrides={"wsgi.input_terminated": True})
+    del environ["wsgi.input"]
+    assert b"".join(app(environ, lambda *_: None)) == b"done"
 
 
 @both_modes
@@ -148,6 +157,15 @@ def test_unprotected_route_of_flask_can_use_the_special_methods_of_its_stream(us
     send = unprotected_flask(lambda: STREAM_USES[use](flask.request.stream))
     response = send(EVENTS, JSON, key=None, stream=CustomStream(EVENTS))
     assert (response.status, response.body) == (200, EVENTS)
+
+
+@both_modes
+def test_body_that_was_consumed_in_a_with_block_is_not_taken_for_cut(case, mode):
+    def consume_first(app):
+        app.before_request(lambda: read_in_block(flask.request.stream) and None)
+
+    send = flask_sender(case, mode, pytest.fail, prepare=consume_first)
+    assert send(EVENTS, JSON, stream=CustomStream(EVENTS)).status == 500
 
 
 @both_modes

@@ -31,7 +31,7 @@ def _count_input(_app: object, **_details: object) -> None:
     # A sub-request with a copy of the environ has its own stream, or one that has been read.
     environ.pop(_INPUT, None)
     # request.content_length would cache a value that a before_request function may still correct.
-    if can_be_cut(stream := environ["wsgi.input"]) and (length := get_content_length(environ)):
+    if can_be_cut(stream := environ.get("wsgi.input")) and (length := get_content_length(environ)):
         environ["wsgi.input"] = environ[_INPUT] = _counting_class(stream.__class__)(stream, length)
 
 
@@ -49,7 +49,7 @@ class _CountedInput:
 
     def __getattr__(self, name: str) -> Any:
         attribute = getattr(self._stream, name)
-        if name.startswith("read"):
+        if name.startswith("read") or name == "__enter__":
             self.missing = 0
         return attribute
 
