@@ -12,8 +12,8 @@ SQL_EDITION = "CREATE SCHEMA idempotency; SET search_path = idempotency;\n\\i sq
 GRANT = "SELECT idempotency.grant_idempotency('app', 'use', '{*}')"
 CALL = "SELECT replayed FROM idempotency.run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')"
 IS_COPIED = "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel"
-TABLES = "SELECT oid::regclass, EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary) FROM pg_class AS c"
-TABLES += " WHERE relnamespace = 'idempotency'::regnamespace AND relkind = 'r'"
+TABLES = """SELECT oid::regclass, EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary)
+              FROM pg_class AS c WHERE relnamespace = 'idempotency'::regnamespace AND relkind = 'r' """
 
 
 @pytest.fixture
