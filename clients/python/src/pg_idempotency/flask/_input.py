@@ -30,8 +30,9 @@ def _count_input(_app: object, **_details: object) -> None:
         return
     # A sub-request with a copy of the environ has its own stream, or one that has been read.
     environ.pop(_INPUT, None)
+    stream: Any = environ.get("wsgi.input")
     # request.content_length would cache a value that a before_request function may still correct.
-    if can_be_cut(stream := environ.get("wsgi.input")) and (length := get_content_length(environ)):
+    if can_be_cut(stream) and (length := get_content_length(environ)):
         environ["wsgi.input"] = environ[_INPUT] = _counting_class(stream.__class__)(stream, length)
 
 
