@@ -41,6 +41,8 @@ async function withFastify(options, prepare, handle, http2) {
   return app.routing;
 }
 
+/** On Node.js 26, bodyLimit fails on a cut body, so the request never reaches the adapter. This logs that error. */
+const logErrors = (options) => (c, next) => next().then(() => c.error && options.log(c.error));
 const onHono = (before) => (c, next) => before(c.env.incoming).then(next);
 
 /** Applications whose first middleware is `before`, which gets Node's request. */
@@ -49,7 +51,7 @@ const APPLICATIONS = {
     withFastify(options, (app) => app.addHook('onRequest', ({ raw }) => before(raw)), ...rest),
   hono: (options, before, handle) => withHono(options, [onHono(before)], handle),
   'hono with bodyLimit': (options, before, handle) =>
-    withHono(options, [onHono(before), bodyLimit({ maxSize: 100 })], handle),
+    withHono(options, [logErrors(options), onHono(before), bodyLimit({ maxSize: 100 })], handle),
   'hono under another path'(options, before, handle) {
     const app = new Hono().use(hono.captureResponse);
     app.post('/inner', hono.idempotency(options)(), async (c) => c.text(await handle(c.req.text())));
@@ -104,12 +106,12 @@ for (const mode of ['transaction', 'attempt']) {
 
           test(`${title}: a body ${framing} that is cut during middleware leaves its key unused`, async () => {
             const before = outlasting();
-            const { open, post, bodies, outcomes } = await deploy(mode, build, before, isHttp2);
+            const { open, post, bodies, outcomes, logged } = await deploy(mode, build, before, isHttp2);
             const { stream, cancel } = open(headers);
             stream.write(FIVE.slice(0, 5));
             await until(() => before.request);
             cancel();
-            await until(() => outcomes.length);
+            await until(() => outcomes.length || logged.length);
             assert.deepEqual([await post(FIVE, headers), bodies], [FIVE, [FIVE]]);
           });
 
