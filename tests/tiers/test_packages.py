@@ -17,6 +17,7 @@ PYTHON = {
 LATEST_RELEASES = {"latest_releases": "python3 --version", "newest_runtime/latest_releases": USE_NEWEST_PYTHON}
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
+    "sql_edition/drizzle_1": "npm run test:drizzle",
     "extension/oldest": "npm run test:oldest",
     "extension/database": "node --test --test-reporter=spec test/{cases,drivers,handlers,routes}.test.js"
     " test/attempt/{claims,function,unsettled,recover}.test.js",

@@ -34,7 +34,7 @@ test('reset deletes every kind of key, and keeps contracts and accounts', async 
 test('reset installs a missing schema, and leaves the others alone', async () => {
   const schema = 'Test "$1"';
   await deliver();
-  for (const database of [fromDrizzle(drizzle(pool)), pool]) {
+  for (const database of [fromDrizzle(drizzle({ client: pool })), pool]) {
     await reset(database, { schema });
     assert.equal(await deliver(schema), true, 'the named schema is empty');
     assert.equal(await deliver(), false, 'the default schema keeps its record');

@@ -11,7 +11,7 @@ import { gateOf, traced } from './traced.js';
 
 async function transaction(pool, sql, end) {
   try {
-    await drizzle(pool).transaction(async (tx) => {
+    await drizzle({ client: pool }).transaction(async (tx) => {
       await tx.execute(sql);
       if (end === 'rollback') tx.rollback();
     });

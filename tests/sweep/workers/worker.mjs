@@ -93,7 +93,7 @@ const SET_UPS = {
     const transaction = (work) => sql.begin('read write', (tx) => work(tx, (text, values) => tx.unsafe(text, values)));
     return run(order, { transaction }, 'unsafe');
   },
-  drizzle: async (order) => run(order, fromDrizzle(drizzle(await filledPool(order))), 'execute'),
+  drizzle: async (order) => run(order, fromDrizzle(drizzle({ client: await filledPool(order) })), 'execute'),
   'drizzle-postgres.js': async (order) =>
     run(order, fromDrizzle(drizzlePostgresJs(await postgresJs(order))), 'execute'),
   async prisma(order) {

@@ -35,7 +35,10 @@ async function incident({ first = lost, later = created, ...contract } = {}) {
   return { ...key, operation, recover, paid };
 }
 
-for (const [kind, database] of Object.entries({ 'a pool': newPool({ max: 1 }), Drizzle: fromDrizzle(drizzle(pool)) })) {
+for (const [kind, database] of Object.entries({
+  'a pool': newPool({ max: 1 }),
+  Drizzle: fromDrizzle(drizzle({ client: pool })),
+})) {
   test(`${kind}: a response is stored with its rows, and decide runs outside a transaction`, async () => {
     const { recover, send, scope, paid, attempts, find } = await incident();
     let seen;

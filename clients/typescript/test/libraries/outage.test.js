@@ -21,7 +21,7 @@ const prismaOn = (pool) => new PrismaClient({ adapter: new PrismaPg(pool), trans
 /** How to get each library's database, and how it runs a statement. */
 const LIBRARIES = {
   'node-postgres': [({ pool }) => pool, (tx, text) => tx.query(text)],
-  Drizzle: [({ pool }) => fromDrizzle(drizzle(pool)), (tx, text) => tx.execute(text)],
+  Drizzle: [({ pool }) => fromDrizzle(drizzle({ client: pool })), (tx, text) => tx.execute(text)],
   Prisma: [({ pool }) => prismaOn(pool), (tx, text) => tx.$executeRawUnsafe(text)],
   Kysely: [({ kyselyDriver }) => kyselyDriver, (tx, text) => tx.executeQuery(CompiledQuery.raw(text))],
   Knex: [({ knexDriver }) => knexDriver, (tx, text) => tx.raw(text)],

@@ -88,7 +88,7 @@ const CALLS = {
 };
 
 for (const [name, call] of Object.entries(CALLS)) {
-  for (const [kind, db] of Object.entries({ 'a pool': pool, Drizzle: fromDrizzle(drizzle(pool)) })) {
+  for (const [kind, db] of Object.entries({ 'a pool': pool, Drizzle: fromDrizzle(drizzle({ client: pool })) })) {
     test(`${name} on ${kind}`, LIMIT, () => {
       const inCallback = (run) => (tx) => {
         const client = tx.execute ? { query: (text) => tx.execute(text) } : tx;

@@ -57,7 +57,9 @@ for (const [name, { run, rows, differences = [] }] of Object.entries(SERVICES)) 
         const warnings = collectWarnings(t);
         const checks = expected.error ? [checkRejection] : [checkSuccess, checkRetry];
         for (const check of checks) await check(place, run, expected);
-        assertWarning(warnings, expected.warning);
+        // Before JSON.stringify fails on a query of Drizzle 1.0, it finds a Map in it.
+        const others = expected.error ? warnings.filter((message) => !/JSON stores as/.test(message)) : warnings;
+        assertWarning(others, expected.warning);
       });
     }
   });

@@ -18,7 +18,7 @@ const inOrder = async (tx, queries) => {
   for (const query of queries) await run(tx, query);
 };
 
-for (const [kind, database] of Object.entries({ pool, client, drizzle: fromDrizzle(drizzle(pool)) })) {
+for (const [kind, database] of Object.entries({ pool, client, drizzle: fromDrizzle(drizzle({ client: pool })) })) {
   test(`${kind}: a statement that is about to be sent does not follow the ROLLBACK`, async () => {
     const customer = randomUUID();
     let write;
@@ -60,7 +60,7 @@ for (const [kind, database] of Object.entries({ pool, client, drizzle: fromDrizz
 test("Drizzle: a late query does not join the transaction of its client's next user", async () => {
   const [small, customer, taken] = [newPool({ max: 2 }), randomUUID(), gate()];
   let late;
-  await consume(fromDrizzle(drizzle(small)), customer, 'm', null, (tx) => {
+  await consume(fromDrizzle(drizzle({ client: small })), customer, 'm', null, (tx) => {
     late = taken.then(() => tx.execute(insert(customer)));
   });
   const next = await small.connect();

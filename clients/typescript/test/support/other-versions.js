@@ -1,8 +1,12 @@
-// "node --import" with this file replaces each peer dependency with the oldest version that the package supports.
+// "node --import" with this file replaces Drizzle with its release 1.0. With OLDEST=1, it instead replaces each peer
+// dependency with the oldest version that the package supports.
 import Module, { register } from 'node:module';
 import { isMainThread } from 'node:worker_threads';
 
-const rename = (specifier) => specifier.replace(/^(express|fastify|pg|drizzle-orm)(?=$|\/)/, '$1-oldest');
+const rename = (specifier) =>
+  process.env.OLDEST
+    ? specifier.replace(/^(express|fastify|pg|drizzle-orm)(?=$|\/)/, '$1-oldest')
+    : specifier.replace(/^drizzle-orm(?=$|\/)/, 'drizzle-orm-next');
 
 export const resolve = (specifier, context, next) => next(rename(specifier), context);
 
