@@ -11,7 +11,7 @@ have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) 
 
 # in_web COMMAND...: runs COMMAND with the installed packages on PYTHONPATH and PATH.
 in_web() {
-    PYTHONPATH=$WEB/package:$WEB/python:$WEB_TREE/examples/http${WEB_PYTHONPATH:+:$WEB_PYTHONPATH} \
+    PYTHONPATH=$WEB/package:$WEB/python:$WEB_TREE/examples/http/python${WEB_PYTHONPATH:+:$WEB_PYTHONPATH} \
         PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' no_proxy=127.0.0.1${no_proxy:+,$no_proxy} \
         PATH=$WEB/node/node_modules/.bin:$WEB/python/bin:$PATH "$@"
 }
@@ -49,7 +49,7 @@ web_build() {
         pip_folder "$WEB/package" "$WEB"/dist/*.whl &&
         (cd "$WEB_TREE/clients/typescript" && npm pack --loglevel=error --pack-destination "$WEB/dist") &&
         tar -xz --strip-components=1 -C "$installed" -f "$WEB"/dist/*.tgz &&
-        in_web tsc --project "$WEB_TREE/examples/http" && in_web tsc --project "$WEB_TREE/examples/jobs"
+        in_web tsc --project "$WEB_TREE/examples/http/typescript" && in_web tsc --project "$WEB_TREE/examples/jobs"
 }
 
 # web_database extension|sql_edition: installs that edition and the example tables in $PGDATABASE, as an unprivileged role.

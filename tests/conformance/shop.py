@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from stripe_mock import VISA
-from support import EXAMPLES, Client, age, attention, until
+from support import Client, age, attention, example_folder, until
 
 # One framework for each package, with its job.
 JOBS = {
@@ -97,8 +97,8 @@ class Customer(Client):
         return dict(self.database.execute(query, [self.name]))
 
     def start_job(self, *prefix):
-        command = [*prefix, *JOBS[self.app.framework]]
-        return subprocess.Popen(command, cwd=EXAMPLES, env=self.job_environment, stdout=subprocess.PIPE, text=True)
+        command, folder = [*prefix, *JOBS[self.app.framework]], example_folder(self.app.framework)
+        return subprocess.Popen(command, cwd=folder, env=self.job_environment, stdout=subprocess.PIPE, text=True)
 
     def recover(self):
         """Runs the job two minutes later. Runs it again if a frozen handler has renewed its lease meanwhile."""

@@ -72,7 +72,8 @@ def test_manual():
     pages = [ROOT / "README.md", *(page for page in ROOT.glob("docs/*.md") if page.stem not in ("drivers", "jobs"))]
     blocks = [block for page in pages for block in re.findall(r"(?ms)^```(?:py|ts)\n(.*?)^```$", page.read_text())]
     excerpts = [part for block in blocks for part in block.split("\n\n") if not part.startswith(("from ", "import "))]
-    files = [path for name in ("*.py", "*.ts", "payments/*.*") for path in ROOT.glob(f"examples/http/{name}")]
+    names = "python/*.py", "typescript/*.ts", "*/payments/*.*"
+    files = [path for name in names for path in ROOT.glob(f"examples/http/{name}")]
     examples = without_layout("".join(path.read_text() for path in files))
     assert excerpts and not [excerpt for excerpt in excerpts if without_layout(excerpt) not in examples]
 

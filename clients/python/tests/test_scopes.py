@@ -14,7 +14,7 @@ from django.test import RequestFactory
 from django_support import Entry, add
 from pg_idempotency.django import idempotent
 
-EXAMPLE = runpy.run_path(Path(__file__).parents[3] / "examples/http/django_scopes.py")
+EXAMPLE = runpy.run_path(Path(__file__).parents[3] / "examples/http/python/django_scopes.py")
 
 
 @pytest.fixture(autouse=True)

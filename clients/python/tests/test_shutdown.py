@@ -61,7 +61,7 @@ def serving(server, app, scope, log):
     with socket.create_server(("127.0.0.1", 0)) as listener, log.open("w") as output:
         process = subprocess.Popen(
             command(server, listener.fileno()),
-            cwd=ROOT / "examples/http",
+            cwd=ROOT / "examples/http/python",
             env=os.environ | {"APP": app, "SCOPE": scope, "PGUSER": "shop", "PYTHONPATH": path},
             pass_fds=[listener.fileno()],
             stdin=subprocess.DEVNULL,

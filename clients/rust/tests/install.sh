@@ -9,7 +9,7 @@ trap 'rm -rf "$work"' EXIT
 
 # The repository is created from the working tree, so that uncommitted changes are tested too.
 git init -q "$work/origin"
-tar -c --exclude=target LICENSE Cargo.toml src clients/rust examples/http/{axum,payments} sql/hosted tests/conformance/apps/axum |
+tar -c --exclude=target LICENSE Cargo.toml src clients/rust examples/http/axum sql/hosted tests/conformance/apps/axum |
     tar -x -C "$work/origin"
 git -C "$work/origin" add .
 git -C "$work/origin" -c user.name=test -c user.email=test@localhost commit -q -m test

@@ -5,7 +5,7 @@ import { TransactionRollbackError } from 'drizzle-orm';
 import { drizzle } from 'drizzle-orm/node-postgres';
 import express from 'express';
 import multer from 'multer';
-import { app, idempotent, pool } from '../../../examples/http/dist/express_app.js';
+import { app, idempotent, pool } from '../../../examples/http/typescript/dist/express_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
 import { gateOf, traced } from './traced.js';
 

@@ -3,7 +3,7 @@ import formbody from '@fastify/formbody';
 import multipart from '@fastify/multipart';
 import Fastify from 'fastify';
 import { wrapHandler } from 'pg-idempotency/fastify';
-import { app as example, idempotent, pool } from '../../../examples/http/dist/fastify_app.js';
+import { app as example, idempotent, pool } from '../../../examples/http/typescript/dist/fastify_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
 import { gateOf, traced } from './traced.js';
 

@@ -3,7 +3,7 @@ import http2 from 'node:http2';
 import { Readable } from 'node:stream';
 import { serve } from '@hono/node-server';
 import { HTTPException } from 'hono/http-exception';
-import { app, idempotent, pool } from '../../../examples/http/dist/hono_app.js';
+import { app, idempotent, pool } from '../../../examples/http/typescript/dist/hono_app.js';
 import { createCustomer, follow, VARIANTS } from './probe.js';
 import { gateOf, traced } from './traced.js';
 

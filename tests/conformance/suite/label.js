@@ -1,7 +1,7 @@
 // The program that test_typescript_label.py runs.
 import pg from 'pg';
-import { ship } from '../../../examples/http/dist/label.js';
-import { intents } from '../../../examples/http/dist/payments/provider.js';
+import { ship } from '../../../examples/http/typescript/dist/label.js';
+import { intents } from '../../../examples/http/typescript/dist/payments/provider.js';
 
 const [name, address] = process.argv.slice(2);
 const pool = new pg.Pool({ user: 'shop', allowExitOnIdle: true });

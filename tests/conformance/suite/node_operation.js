@@ -5,8 +5,8 @@ import { createRequire } from 'node:module';
 import { HttpInstrumentation } from '@opentelemetry/instrumentation-http';
 import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node';
 import { register } from 'prom-client';
-import { onOutcome } from '../../../examples/http/dist/observe.js';
-import { stopOnSigterm } from '../../../examples/http/dist/shutdown.js';
+import { onOutcome } from '../../../examples/http/typescript/dist/observe.js';
+import { stopOnSigterm } from '../../../examples/http/typescript/dist/shutdown.js';
 
 const [framework, limitMs] = process.argv.slice(2);
 const onEnd = ({ attributes }) => console.log(JSON.stringify({ span: attributes }));
@@ -14,7 +14,9 @@ new NodeTracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }).register()
 new HttpInstrumentation();
 createRequire(import.meta.url)('http'); // The instrumentation patches a module when it is required.
 
-const example = await import(`../../../examples/http/dist/${framework === 'fetch' ? 'hono' : framework}_app.js`);
+const example = await import(
+  `../../../examples/http/typescript/dist/${framework === 'fetch' ? 'hono' : framework}_app.js`
+);
 const { app, idempotent, pool } = example;
 const options = { mode: 'attempt', onOutcome };
 const port = Number(process.env.PORT);

@@ -8,7 +8,7 @@ from contextlib import closing
 import psycopg
 import pytest
 from manual import send_twice
-from support import EXAMPLES, FINAL_UNKNOWN, age, attention, expire_leases, until, waiting_backend
+from support import FINAL_UNKNOWN, TYPESCRIPT_EXAMPLES, age, attention, expire_leases, until, waiting_backend
 
 pytestmark = [pytest.mark.once, pytest.mark.direct]
 FETCH = """
@@ -25,7 +25,7 @@ await pool.end();
 
 
 def run(command, **variables):
-    return subprocess.check_output(command, cwd=EXAMPLES, env=os.environ | variables, text=True, timeout=600)
+    return subprocess.check_output(command, cwd=TYPESCRIPT_EXAMPLES, env=os.environ | variables, text=True, timeout=600)
 
 
 def invite(client, email):
@@ -68,8 +68,7 @@ def test_killed_invitation_gets_a_final_500(app, client, database, connect):
 def test_typescript_migration(database):
     name = f"migrated_{uuid.uuid4().hex}"
     database.execute(f"CREATE DATABASE {name} OWNER owner")
-    variables = {"PGUSER": "owner", "PGDATABASE": name}
-    subprocess.run(["node", "dist/migration.js"], cwd=EXAMPLES, env=os.environ | variables, check=True, timeout=600)
+    run(["node", "dist/migration.js"], PGUSER="owner", PGDATABASE=name)
     with psycopg.connect(dbname=name) as migrated:
         query = "SELECT operation, reconcile IS FALSE FROM idempotency.operation_contract WHERE retention = '7 days'"
         assert sorted(migrated.execute(query)) == [("app:v1", True), ("http:v1", False)]

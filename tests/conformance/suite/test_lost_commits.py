@@ -16,7 +16,7 @@ import psycopg
 import pytest
 from shop import CANNOT_BE_PAID, Customer, result
 from stripe_mock import DECLINED, VISA
-from support import EXAMPLES, Example, expire_leases, receive, until
+from support import PYTHON_EXAMPLES, Example, expire_leases, receive, until
 
 pytestmark = [pytest.mark.only("flask"), pytest.mark.once, pytest.mark.slow, pytest.mark.direct]
 PAGE_SIZE = 100  # restore.py lists this many intents per request to Stripe.
@@ -132,7 +132,7 @@ def test_restore_accounts_for_every_charge_and_retries_charge_nothing(customer, 
                 stripe.faults = faults
                 script = [sys.executable, "-m", "payments.restore", restore_point.isoformat()]
                 environment = os.environ | variables | {"PGUSER": "owner"}
-                run = subprocess.run(script, cwd=EXAMPLES, env=environment, stdout=subprocess.PIPE, text=True)
+                run = subprocess.run(script, cwd=PYTHON_EXAMPLES, env=environment, stdout=subprocess.PIPE, text=True)
                 return run.returncode, {line.split()[0] for line in run.stdout.splitlines()}
 
             # A request can confirm an intent that is older than the restore point.

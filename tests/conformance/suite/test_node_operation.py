@@ -1,4 +1,4 @@
-"""The recipes examples/http/shutdown.ts and observe.ts, in a real process of each Node framework."""
+"""The recipes examples/http/typescript/shutdown.ts and observe.ts, in a real process of each Node framework."""
 
 import http.client
 import json

@@ -1,4 +1,4 @@
-"""examples/http/label.ts, which calls attempt()."""
+"""examples/http/typescript/label.ts, which calls attempt()."""
 
 import os
 import subprocess

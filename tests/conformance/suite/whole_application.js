@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { serve } from '@hono/node-server';
-import * as access from '../../../examples/http/dist/access.js';
+import * as access from '../../../examples/http/typescript/dist/access.js';
 
 const HOST = '127.0.0.1';
 const serveFetch = (fetch) => serve({ fetch, port: 0, hostname: HOST, overrideGlobalObjects: false });
@@ -37,7 +37,7 @@ const ports = { access: await portOf(createServer(revokeAccess).listen(0, HOST))
 for (const [variant, file] of [['', 'whole'], ['+keys', 'whole'], ['+single', 'single']]) {
   process.env.TEST_KEYS = variant === '+keys' ? '1' : '';
   for (const [name, start] of Object.entries(SERVERS)) {
-    const example = await import(`../../../examples/http/dist/${name}_${file}.js?${variant}`);
+    const example = await import(`../../../examples/http/typescript/dist/${name}_${file}.js?${variant}`);
     ports[name + variant] = await portOf(await start(example));
   }
 }

@@ -61,7 +61,7 @@ class Observed(NamedTuple):
 
 
 def in_node(library, planned):
-    shared, *each = blocks(ROOT / "examples/http/retry-javascript.md", "Retries in JavaScript", "js")
+    shared, *each = blocks(ROOT / "examples/http/typescript/retry-javascript.md", "Retries in JavaScript", "js")
     (settings,) = (block for block in each if f"= {library.removesuffix('16')}." in block)
     planned = [(method, url, round(timeout * 1000)) for method, url, timeout in planned]
     command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)
@@ -69,7 +69,7 @@ def in_node(library, planned):
 
 
 def in_python(library, planned):
-    example = runpy.run_path(ROOT / f"examples/http/retry_{'httpx' if library == 'httpx' else 'urllib3'}.py")
+    example = runpy.run_path(ROOT / f"examples/http/python/retry_{'httpx' if library == 'httpx' else 'urllib3'}.py")
     with httpx.Client() as client, urllib3.PoolManager() as pool, requests.Session() as session:
         session.mount("http://", requests.adapters.HTTPAdapter(max_retries=example.get("RETRY", 0)))
         for method, url, timeout in planned:
