@@ -4,7 +4,7 @@
 
 WEB=$TARGET/conformance
 WEB_TREE=$WEB/node/tree
-WEB_SOURCES=(LICENSE package.json clients docs/{http,payments,recovery}.md examples/{http,jobs}
+WEB_SOURCES=(.gitignore CHANGELOG.md LICENSE README.md package.json clients docs examples
     sql/hosted/idempotency.sql tests/conformance tests/upgrade)
 
 have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; }

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs a package outside the checkout. Each installation must install the SQL edition and replay a key.
+# Installs a package outside the checkout. Each installation must have its README and the manual, install the SQL
+# edition and replay a key.
 #
 #   install.sh python              from the built wheel and from a Git URL
 #   install.sh typescript          from the built archive, and with the manual's command
@@ -24,6 +25,7 @@ git -C origin -c user.name=test -c user.email=test@localhost commit -q -m test
 check_python() {
     python3 -m pip install --quiet --disable-pip-version-check --target "$1" "$2"
     test -e "$1/pg_idempotency/py.typed"
+    python3 -B "$ROOT/tests/docs/installed.py" python "$1"/pg_idempotency{,}
     PYTHONPATH=$1 python3 -S -c 'import pg_idempotency.aio, pg_idempotency.http'
     PYTHONPATH=$1:$WEB/python python3 - "$1" <<'PYTHON'
 import sys, psycopg
@@ -39,6 +41,7 @@ check_typescript() (
     say '{}' >package.json
     "${@:2}"
     test -e node_modules/pg-idempotency/dist/index.d.ts
+    python3 -B "$ROOT/tests/docs/installed.py" typescript node_modules/pg-idempotency{,/dist}
     ln -s "$WEB/node/node_modules/pg" node_modules/driver
     SCHEMA=$1 node --input-type=module <<'JAVASCRIPT'
 import assert from 'node:assert';
@@ -59,6 +62,7 @@ install_as_documented() {
     command=$(awk '/^```/ && found { exit } found; /^```sh$/ { found = 1 }' "$ROOT/docs/typescript.md")
     git clone -q "$work/origin" "$work/clone"
     sh -ec "${command//\/path\/to\/clone/$work/clone}"
+    test -z "$(git -C "$work/clone" status --porcelain)"
     # The application must not depend on the clone afterward.
     rm -rf "$work/clone"
 }

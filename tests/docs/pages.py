@@ -43,6 +43,7 @@ OTHER_PAGES = (
     "CHANGELOG.md",
     ".github/*.md",
     "clients/*/README.md",
+    "examples/*.md",
     "examples/*/*.md",
     "examples/*/*/*.md",
     "sql/README.md",

@@ -42,6 +42,7 @@ check 'PyPI receives a wheel and a source distribution' \
     "pg_idempotency-$version-py3-none-any.whl pg_idempotency-$version.tar.gz" "$(cd python && echo *)"
 check_match 'the wheel names the repository' "Project-URL: Repository, $url" \
     "$(unzipped python/*.whl "pg_idempotency-$version.dist-info/METADATA")"
+check_match 'the wheel has the manual' '^# Troubleshooting' "$(unzipped python/*.whl pg_idempotency/docs/troubleshooting.md)"
 check_match 'the crate names the repository' "repository = \"$url\"" \
     "$(tar -xzOf rust/*.crate "pg-idempotency-$version/Cargo.toml")"
 check_match 'META.json names the repository' "\"web\": \"$url\"" \
