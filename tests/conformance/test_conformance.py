@@ -78,6 +78,12 @@ def test_manual():
     assert excerpts and not [excerpt for excerpt in excerpts if without_layout(excerpt) not in examples]
 
 
+def test_readme_has_the_tested_order_of_middleware():
+    """If authentication comes before the parser, a client's disconnect can leave the handler without a body."""
+    [middleware] = re.findall(r"\.use\(captureBody.*", (ROOT / "clients/typescript/README.md").read_text())
+    assert middleware in (ROOT / "examples/http/typescript/express_single.ts").read_text()
+
+
 def test_payment_tables():
     """The tests of the payment recipe run these files instead of the manual's function and grants."""
     page = (ROOT / "docs/payments.md").read_text().replace("webapp", "shop")
