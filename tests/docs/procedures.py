@@ -1,7 +1,13 @@
 """Runs the manual's procedures from their pages, so that a test cannot take a step that a reader would not."""
 
-from docs.pages import read
+from pathlib import Path
+
+from docs.pages import OTHER_PAGES, read
 from harness.shell import ROOT, Shell
+
+
+def example_pages() -> list[Path]:
+    return [path for pattern in OTHER_PAGES if pattern.startswith("examples/") for path in ROOT.glob(pattern)]
 
 
 def steps(page: str, heading: str) -> list[str]:

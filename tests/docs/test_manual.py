@@ -1,9 +1,11 @@
 """The manual: its examples, the quick start and the site."""
 
+import json
 import subprocess
 import sys
 
 import pytest
+from docs.procedures import example_pages
 from harness.shell import ROOT
 
 PAGES = 'python3 -B tests/docs/pages.py "$ROOT"'
@@ -49,6 +51,17 @@ def site(sh):
 @pytest.mark.site
 def test_site_builds(site):
     assert (ROOT / "target/site/html/index.html").exists()
+
+
+@pytest.mark.site
+def test_search_covers_the_examples(site):
+    script = (ROOT / "target/site/html/searchindex.js").read_text()
+    index = json.loads(script.removeprefix("Search.setIndex(").removesuffix(")"))
+    # A term has the number of its page, or a list of them.
+    lists = (pages if isinstance(pages, list) else [pages] for pages in index["terms"].values())
+    searched = {index["docnames"][number] for pages in lists for number in pages}
+    expected = {f"source/{page.relative_to(ROOT).with_suffix('')}" for page in example_pages()}
+    assert expected and {name for name in searched if name.startswith("source/")} == expected
 
 
 @pytest.mark.site
