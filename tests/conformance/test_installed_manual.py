@@ -1,5 +1,6 @@
 """A package that is installed outside the checkout has its README and the manual. install.sh covers Git URLs."""
 
+import re
 import shutil
 
 import pytest
@@ -13,6 +14,11 @@ INSTALL = {
 }
 PACKAGE = {"python": "site/pg_idempotency", "typescript": "node_modules/pg-idempotency"}
 MANUAL = {"python": "site/pg_idempotency", "typescript": "node_modules/pg-idempotency/dist"}
+# A call with a mistake in its set-up.
+MISTAKE = {
+    "python": """python3 -c 'from pg_idempotency import once; once(None, "s", "o", "k", {}, id, wait_timeout="")'""",
+    "typescript": """node -e 'require("pg-idempotency/fetch").idempotency({})(() => {})'""",
+}
 # Each build's own function, with the repository as $1 and the destination as $2.
 COPY = {
     "python": """cd clients/python; in_web python3 -c 'import hatch_build, pathlib, sys
@@ -40,6 +46,15 @@ def test_installed_manual(sh, tmp_path, language):
     sh.run(f'cd "$1"; {INSTALL[language]}', tmp_path)
     folders = tmp_path / PACKAGE[language], tmp_path / MANUAL[language]
     sh.run('python3 -B tests/docs/installed.py "$@"', language, *folders)
+
+
+@pytest.mark.parametrize("language", INSTALL)
+def test_error_says_where_its_page_is(sh, tmp_path, language):
+    sh.run(f'cd "$1"; {INSTALL[language]}', tmp_path)
+    start = tmp_path / "site" if language == "python" else tmp_path
+    _, error = sh.attempt(f'cd "$1"; {MISTAKE[language]}', start)
+    [(page, folder)] = re.findall(r"See (\S+)#[\w-]+ in the manual \((\S+)\)\.", error)
+    assert (start / folder / page).is_file()
 
 
 def test_builds_copy_the_same_manual(sh, tmp_path):

@@ -292,4 +292,4 @@ def setup_error(message: str, entry: Entry = "a-route-is-not-set-up") -> Configu
 
 def with_entry(message: str, entry: Entry) -> str:
     """Appends a link to an entry of the troubleshooting page. Never use it for a response to the client."""
-    return f"{message}. See troubleshooting.md#{entry} in the manual."
+    return f"{message}. See troubleshooting.md#{entry} in the manual (pg_idempotency/docs)."

@@ -16,4 +16,4 @@ export type Entry =
   | 'an-attempt-cannot-start';
 
 export const withEntry = (message: string, entry: Entry): string =>
-  `${message}. See troubleshooting.md#${entry} in the manual.`;
+  `${message}. See troubleshooting.md#${entry} in the manual (node_modules/pg-idempotency/dist/docs).`;

@@ -158,7 +158,8 @@ def _merge_values(state: InstanceState[Any], edits: _Edits, name: str) -> None:
 def _report_conflict(state: InstanceState[Any], name: str, in_record_callback: bool, may_be_redone: bool) -> None:
     problem = (
         f"{state.class_.__name__}.{name} changed after the callback read it, so an edit of the value from before the "
-        "lock cannot be stored; lock first, then read and edit. See python-transactions.md#callbacks in the manual."
+        "lock cannot be stored; lock first, then read and edit. "
+        "See python-transactions.md#callbacks in the manual (pg_idempotency/docs)."
     )
     # The `record` callback only gets a warning, because an error would lose the provider's response.
     if not (in_record_callback or may_be_redone):
