@@ -1,0 +1,47 @@
+// The manual's tRPC procedure, in a batch of which one mutation fails after its first write.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from 'node:test';
+import { createTRPCClient, httpBatchLink, httpBatchStreamLink } from '@trpc/client';
+import { initTRPC } from '@trpc/server';
+import { fetchRequestHandler } from '@trpc/server/adapters/fetch';
+import { once } from 'pg-idempotency';
+import { insert, items, newPool } from '../support/database.js';
+import { codeBlock, runCode } from '../support/manual.js';
+
+const pool = newPool();
+
+for (const [name, link] of Object.entries({ httpBatchLink, httpBatchStreamLink })) {
+  test(`${name}: a retried batch completes the failed mutation, and replays the other`, async () => {
+    const customer = randomUUID();
+    let isDown = true;
+    async function createOrder(tx, { item }) {
+      await tx.query(insert(customer, `${item} order`));
+      if (isDown && item === 'chair') throw new Error('a temporary failure');
+      await tx.query(insert(customer, `${item} line`));
+      return item;
+    }
+    const trpc = initTRPC.create();
+    const variables = {
+      authenticatedProcedure: trpc.procedure,
+      orderWithKey: (input) => input,
+      once,
+      pool,
+      createOrder,
+    };
+    const router = trpc.router({ placeOrder: await runCode(`${codeBlock('tRPC')}return placeOrder;`, variables) });
+    const fetch = (url, init) =>
+      fetchRequestHandler({ endpoint: '/', req: new Request(url, init), router, createContext: () => ({ customer }) });
+    const client = createTRPCClient({ links: [link({ url: 'http://127.0.0.1', fetch })] });
+    const sendBatch = () => ['lamp', 'chair'].map((item) => client.placeOrder.mutate({ key: item, item }));
+
+    const [lamp, chair] = await Promise.allSettled(sendBatch());
+    assert.equal(lamp.value, 'lamp');
+    assert.equal(chair.reason.message, 'a temporary failure');
+    assert.deepEqual(await items(customer), ['lamp line', 'lamp order']);
+
+    isDown = false;
+    assert.deepEqual(await Promise.all(sendBatch()), ['lamp', 'chair']);
+    assert.deepEqual(await items(customer), ['chair line', 'chair order', 'lamp line', 'lamp order']);
+  });
+}
