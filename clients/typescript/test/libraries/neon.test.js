@@ -19,3 +19,8 @@ for (const [name, call] of Object.entries({
     await nextTurn(); // The test runner fails the test for an unhandled rejection.
   });
 }
+
+test('a driver that omits the query function in a callback gets a rejection, and not an exception', async () => {
+  const transaction = (work) => new Promise((resolve, reject) => setImmediate(() => work({}).then(resolve, reject)));
+  await assert.rejects(consume({ transaction }, 'shop', 'm', null, assert.fail), /passes no query function/);
+});
