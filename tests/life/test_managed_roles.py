@@ -4,23 +4,20 @@ import re
 
 import pytest
 from docs.procedures import follow, prose, query
+from harness.editions import EDITIONS, install_edition
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
 
-EDITIONS = {"extension": "CREATE EXTENSION idempotency", "sql_edition": "\\i sql/hosted/idempotency.sql"}
 ROLES = """
     CREATE ROLE "Team" LOGIN;
     CREATE ROLE dba LOGIN IN ROLE "Team";
     CREATE ROLE admin LOGIN SUPERUSER;
     CREATE ROLE app LOGIN;
     ALTER DATABASE :"DBNAME" OWNER TO "Team";"""
-INSTALL = """
-    CREATE SCHEMA IF NOT EXISTS idempotency;
-    SET search_path = idempotency;
-    {edition};
+CONTENTS = """
     INSERT INTO account VALUES (1, 100);
     SELECT debit_once(1, 'old', 10);
-    SELECT grant_idempotency('app', 'use', '{{*}}')"""
+    SELECT grant_idempotency('app', 'use', '{*}')"""
 REASSIGN = 'REASSIGN OWNED BY dba TO "{owner}"'
 REMOVE = f"{REASSIGN}; DROP OWNED BY dba; DROP ROLE dba"
 REVOKE_UNKNOWN_PRIVILEGES = "REVOKE ALL ON ALL ROUTINES IN SCHEMA idempotency FROM app"
@@ -33,7 +30,7 @@ ADVICE = "SELECT next_statement FROM idempotency.verify_idempotency()"
 def install(sh, database):
     """A function that installs an edition, by default as the role dba, and gives the role app access."""
     query(sh, ROLES)
-    return lambda edition, role="dba": query(sh, INSTALL.format(edition=EDITIONS[edition]), PGUSER=role)
+    return lambda edition, role="dba": install_edition(sh, edition, CONTENTS, PGUSER=role)
 
 
 def check_application_debits_once(sh, **env):

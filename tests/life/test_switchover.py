@@ -4,11 +4,10 @@ import re
 
 import pytest
 from docs.procedures import prose, query
+from harness.editions import EXTENSION, SQL_EDITION, install_edition
 
 pytestmark = pytest.mark.life
 
-EXTENSION = "CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency"
-SQL_EDITION = "CREATE SCHEMA idempotency; SET search_path = idempotency;\n\\i sql/hosted/idempotency.sql"
 GRANT = "SELECT idempotency.grant_idempotency('app', 'use', '{*}')"
 CALL = "SELECT replayed FROM idempotency.run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')"
 IS_COPIED = "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel"
@@ -23,7 +22,7 @@ def start(sh, start_server):
     def start(edition):
         start_server("wal_level = logical", "wal_retrieve_retry_interval = 100ms")
         query(sh, "CREATE ROLE owner LOGIN; CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO owner")
-        query(sh, edition, PGUSER="owner")
+        install_edition(sh, edition, PGUSER="owner")
         return f"host={sh.env['PGHOST']} user=postgres"
 
     return start
