@@ -15,10 +15,10 @@ from fastapi import Depends
 from ninja import NinjaAPI, Schema
 from pg_idempotency.django import idempotent, idempotent_patterns
 from rest_framework.decorators import api_view
+from router_support import FastApiShop, FlaskShop, modes
 from sqlalchemy.orm import Session
 from test_django_patterns import send
 from test_fastapi_comparison import closing
-from test_routers_and_blueprints import FastApiShop, FlaskShop, modes
 
 if TYPE_CHECKING:
     from typing import Any as Unresolved

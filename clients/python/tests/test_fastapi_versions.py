@@ -6,9 +6,9 @@ import pytest
 from comparison import new_key, reason, rows
 from fastapi import Depends
 from pg_idempotency._support import versions
+from router_support import FastApiShop
 from sqlalchemy.orm import Session
 from test_fastapi_comparison import closing
-from test_routers_and_blueprints import FastApiShop
 
 
 def test_error_names_a_fastapi_whose_dependencies_exit_before_the_response(database, monkeypatch, logged):
