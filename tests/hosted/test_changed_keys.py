@@ -157,6 +157,15 @@ def test_update_rejects_an_index_that_calls_cannot_use(sh, old_release, index):
     assert "accepted_message needs PRIMARY KEY" in rejected_update(sh)
 
 
+def test_update_rejects_an_invalid_index(sh, old_release):
+    change_keys(sh, BREAKING_CHANGES["widen"], ["accepted_message"])
+    query(sh, "INSERT INTO accepted_message (subscriber, message_id) VALUES ('s', 'm'), ('s', 'm')")
+    build = "CREATE UNIQUE INDEX CONCURRENTLY failed ON accepted_message (subscriber, message_id)"
+    assert "is duplicated" in sh.run('. tests/harness/assertions.sh; fails sql -c "$1"', build)
+    assert query(sh, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'failed'::regclass") == "f"
+    assert "accepted_message needs PRIMARY KEY" in rejected_update(sh)
+
+
 def test_update_accepts_keys_that_calls_can_use(sh, old_release):
     change_keys(sh, HARMLESS_CHANGES["swap_index"], ["request_result", "idempotency_record"])
     change_keys(sh, HARMLESS_CHANGES["widen_beside_unique_index"], ["processed_message"])
