@@ -109,6 +109,9 @@ check 'an erased record gets the current time' t "$(as_operator -c "SELECT compl
 
 problems="SELECT table_name, problem, rows FROM verify_idempotency()"
 check 'verify_idempotency() finds nothing in an intact cluster' '' "$(as_keeper -c "$problems")"
+as_keeper -c 'ALTER INDEX request_result_pkey RENAME TO "Renamed key"'
+as_keeper -c "$(as_keeper -c 'SELECT next_statement FROM verify_idempotency()')"
+check "the advice restores a renamed key's name on every node" '' "$(on_every_node -c "$problems")"
 run -c "INSERT INTO processed_message VALUES ('s', gen_random_uuid(), 999, 1)"
 # Corrupts an index: rows inserted while indisready is false get no index entries.
 worker=$(worker_of account 500)

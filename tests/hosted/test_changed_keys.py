@@ -65,6 +65,8 @@ PARTITION = """
     CREATE TABLE {table} (LIKE {table}_old INCLUDING DEFAULTS, PRIMARY KEY ({key}, {time})) PARTITION BY RANGE ({time});
     CREATE TABLE {table}_default PARTITION OF {table} DEFAULT"""
 INSTALL = "\\i sql/hosted/idempotency.sql"
+PROBLEMS = "SELECT problem FROM verify_idempotency()"
+ADVICE = "SELECT next_statement FROM verify_idempotency() WHERE next_statement IS NOT NULL"
 
 
 def change_keys(sh, change, tables=KEYS):
@@ -99,6 +101,33 @@ def test_calls_work_once_with_an_equivalent_key(sh, edition, change):
     errors = race(sh)
     assert times_performed(sh) == ONCE_EACH
     assert errors == []
+
+
+def test_advice_restores_the_names_of_renamed_keys(sh, edition):
+    query(sh, SET_UP)
+    change_keys(sh, 'ALTER TABLE {table} RENAME CONSTRAINT {table}_pkey TO "{table}; Key ""%s"""')
+    advice = query(sh, ADVICE)
+    assert len(advice.splitlines()) == len(KEYS)
+    assert query(sh, advice) == ""
+    assert query(sh, PROBLEMS) == ""
+    assert race(sh) == []
+    assert times_performed(sh) == ONCE_EACH
+
+
+@pytest.mark.parametrize("edition", ["extension"], indirect=True)
+def test_advice_for_a_renamed_key_restores_direct_access_in_an_open_session(sh, edition):
+    change_keys(sh, HARMLESS_CHANGES["rename"], ["accepted_message"])
+    access = "SELECT access FROM idempotency_table_access() WHERE table_name = 'accepted_message';"
+    before, after = query(sh, f"{access} {ADVICE} \\gexec\n{access}").split()
+    assert before == "spi"
+    assert after == "direct"
+
+
+@pytest.mark.parametrize("key", ["({key}, {time})", "({key}) DEFERRABLE"], ids=["widened", "deferrable"])
+def test_no_rename_is_advised_for_a_different_key(sh, edition, key):
+    change_keys(sh, f"{DROP}, ADD CONSTRAINT other PRIMARY KEY {key}", ["accepted_message"])
+    assert 'index "accepted_message_pkey" is missing' in query(sh, PROBLEMS)
+    assert query(sh, ADVICE) == ""
 
 
 @pytest.fixture
