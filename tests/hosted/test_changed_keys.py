@@ -64,6 +64,17 @@ PARTITION = """
     ALTER INDEX {table}_pkey RENAME TO {table}_old_pkey;
     CREATE TABLE {table} (LIKE {table}_old INCLUDING DEFAULTS, PRIMARY KEY ({key}, {time})) PARTITION BY RANGE ({time});
     CREATE TABLE {table}_default PARTITION OF {table} DEFAULT"""
+# The original table becomes a partition.
+PARTITION_IN_PLACE = """
+    ALTER TABLE {table} RENAME TO {table}_old;
+    ALTER TABLE {table}_old DROP CONSTRAINT {table}_pkey;
+    CREATE TABLE {table} (LIKE {table}_old INCLUDING DEFAULTS, PRIMARY KEY ({key}, {time})) PARTITION BY RANGE ({time});
+    ALTER TABLE {table} ATTACH PARTITION {table}_old DEFAULT"""
+COPY_TO_A_PLAIN_TABLE = """
+    ALTER TABLE {table} RENAME TO {table}_partitioned;
+    ALTER INDEX {table}_pkey RENAME TO {table}_partitioned_pkey;
+    CREATE TABLE {table} (LIKE {table}_partitioned INCLUDING DEFAULTS, PRIMARY KEY ({key}));
+    INSERT INTO {table} TABLE {table}_partitioned"""
 INSTALL = "\\i sql/hosted/idempotency.sql"
 PROBLEMS = "SELECT problem FROM verify_idempotency()"
 ADVICE = "SELECT next_statement FROM verify_idempotency() WHERE next_statement IS NOT NULL"
@@ -157,6 +168,38 @@ def test_update_leads_to_the_repeated_debits_of_a_partitioned_table(sh, old_rele
     assert times_performed(sh)["debit_once"] == 2
     [duplicates] = re.findall(r"(?m)^SELECT .* HAVING .*", rejected_update(sh))
     assert sorted(query(sh, duplicates).splitlines()) == ["1|debit:v1|k|2", "2|debit:v1|k|2"]
+
+
+def replace_the_partitioned_records(sh):
+    """Partitions idempotency_record, lets the update fail, and copies the rows to a plain table. Returns the error."""
+    query(sh, "SELECT begin_attempt('s', 'pay:v1', 'k', '{}', '1 hour')")
+    change_keys(sh, PARTITION_IN_PLACE, ["idempotency_record"])
+    error = rejected_update(sh)
+    change_keys(sh, COPY_TO_A_PLAIN_TABLE, ["idempotency_record"])
+    return error
+
+
+def test_hint_warns_that_a_replaced_table_fails_the_update(sh, old_release):
+    [sqlstate] = re.findall(r"or the update can fail \((\w+)\)", replace_the_partitioned_records(sh))
+    assert f"ERROR:  {sqlstate}" in rejected_update(sh)
+
+
+def test_update_succeeds_once_the_replaced_table_is_dropped(sh, old_release):
+    query(sh, "CREATE ROLE app LOGIN", PGUSER="postgres")
+    query(sh, "SELECT grant_idempotency('app', level, '{*}') FROM unnest('{use,read}'::text[]) AS level")
+    query(sh, "CREATE VIEW public.report AS SELECT request_key FROM idempotency_keys")
+    [option] = re.findall(r"drop the old table with (\w+)", replace_the_partitioned_records(sh))
+    query(sh, f"DROP TABLE idempotency_record_partitioned {option}")
+    query(sh, INSTALL)
+    query(sh, query(sh, ADVICE))
+
+    assert query(sh, PROBLEMS) == ""
+    retry = "SELECT state FROM idempotency.begin_attempt('s', 'pay:v1', 'k', '{}')"
+    assert query(sh, retry, PGUSER="app") == "in_progress"
+    assert query(sh, "SELECT request_key FROM idempotency.idempotency_keys", PGUSER="app") == "k"
+    assert query(sh, "SELECT to_regclass('public.report') IS NULL") == "t"
+    assert race(sh) == []
+    assert times_performed(sh) == ONCE_EACH
 
 
 def test_update_succeeds_once_the_key_is_restored(sh, old_release):
