@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from docs.procedures import follow, prose, query
+from docs.procedures import follow, prose, query, steps
 from harness.editions import EDITIONS, install_edition
 
 pytestmark = [pytest.mark.life, pytest.mark.oldest_version]
@@ -88,6 +88,50 @@ def test_change_of_owner_in_a_third_roles_schema(sh, install):
     query(sh, f'GRANT {privilege} ON SCHEMA idempotency TO "Team" WITH GRANT OPTION')
     query(sh, REMOVE.format(owner="Team"))
     query(sh, query(sh, ADVICE))
+    check_application_debits_once(sh)
+
+
+def statements_for_a_new_owner(new_owner):
+    [block] = steps("reference-permissions", "Change the owner")
+    block = block.replace("old_owner", "dba").replace("new_owner", f'"{new_owner}"')
+    return block.splitlines()
+
+
+@pytest.mark.parametrize("operator", ["postgres", "member"])
+def test_change_of_the_sql_editions_owner(sh, install, operator):
+    assert "With the SQL edition, run only the first" in prose("reference-permissions")
+    install("sql_edition")
+    query(sh, "CREATE ROLE heir LOGIN; CREATE ROLE member LOGIN IN ROLE dba, heir")
+    query(sh, statements_for_a_new_owner("heir")[0], PGUSER=operator)
+    assert query(sh, PROBLEMS, PGUSER="heir") == ""
+    check_application_debits_once(sh)
+    check_owner_controls_access(sh, "heir")
+
+
+def lock_out_by_dropping_the_old_owner(sh, install, edition):
+    """Follows the manual's steps in a third role's schema, and then drops the privileges that dba has granted."""
+    query(sh, "CREATE SCHEMA idempotency; GRANT USAGE, CREATE ON SCHEMA idempotency TO dba WITH GRANT OPTION")
+    install(edition)
+    query(sh, 'REVOKE "Team" FROM dba')
+    query(sh, 'GRANT USAGE ON SCHEMA idempotency TO "Team" WITH GRANT OPTION')
+    reassign, set_owner = statements_for_a_new_owner("Team")
+    query(sh, reassign + (set_owner if edition == "extension" else ""))
+    query(sh, "DROP OWNED BY dba")
+    assert "permission denied for schema" in sh.run('sql -U app -c "$1" || true', DEBITS)
+    assert query(sh, PROBLEMS) == ""
+
+
+def test_sync_restores_access_after_drop_owned(sh, install):
+    [call] = re.findall(r"afterward, run `(.*?)` as the new owner", prose("reference-permissions"))
+    lock_out_by_dropping_the_old_owner(sh, install, "extension")
+    query(sh, f"SELECT idempotency.{call}", PGUSER="Team")
+    check_application_debits_once(sh)
+
+
+def test_grant_restores_access_to_the_sql_edition_after_drop_owned(sh, install):
+    [function] = re.findall(r"With the SQL edition, repeat your `(\w+)` calls", prose("reference-permissions"))
+    lock_out_by_dropping_the_old_owner(sh, install, "sql_edition")
+    query(sh, f"SELECT idempotency.{function}('app', 'use', '{{*}}')", PGUSER="Team")
     check_application_debits_once(sh)
 
 
