@@ -1,11 +1,16 @@
-"""Procedures for the attempts of routes, from docs/reference-recovery.md and docs/stored-format.md."""
+"""Procedures for attempts, from docs/reference-recovery.md, docs/stored-format.md and docs/backup.md."""
 
+import os
 import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import psycopg
 import pytest
 from faults import expire_leases, value
 from manual import ROOT, Recipe, blocks, section
+from pg_idempotency import attempt
 from psycopg.types.json import Jsonb
 
 LIST, SETTLE = blocks("reference-recovery.md", "Reconcile chosen keys", "sql")
@@ -127,3 +132,52 @@ def test_a_staging_copy_runs_no_inherited_attempt(database: psycopg.Connection) 
     database.execute(blocks("reference-recovery.md", "Templates and seeded images", "sql")[-1])
     assert value(database, claim) == 0
     assert retry(database, "http:v1", "/payments", "completed") == ("completed", 201)
+
+
+class Billing:
+    """Collects invoices from a provider that returns the earlier charge for a key that it has seen."""
+
+    def __init__(self, database: psycopg.Connection) -> None:
+        database.execute("CREATE TABLE invoice (id serial PRIMARY KEY); SELECT idempotency.create_provider_secret()")
+        self.charges: dict[str, str] = {}
+
+    def collect_new_invoice(self, database: psycopg.Connection) -> str:
+        def charge(current):
+            return self.charges.setdefault(current.provider_key, f"ch_{len(self.charges)}")
+
+        number = value(database, "INSERT INTO invoice DEFAULT VALUES RETURNING id")
+        return attempt(database, "billing", "collect:v1", f"invoice-{number}", {"cents": 999}, charge).response
+
+
+def client(program: str, *arguments: str, stdin: bytes = b"") -> bytes:
+    path = os.path.join(os.environ.get("CLIENT_BIN", ""), program)
+    return subprocess.run([path, *arguments], input=stdin, stdout=subprocess.PIPE, check=True).stdout
+
+
+@contextmanager
+def restored(dump: bytes) -> Iterator[psycopg.Connection]:
+    name = f"{os.environ['PGDATABASE']}_restored"
+    client("createdb", "-T", "template0", name)
+    try:
+        client("pg_restore", "-1", "-d", name, stdin=dump)
+        with psycopg.connect(dbname=name, autocommit=True) as connection:
+            yield connection
+    finally:
+        client("dropdb", "--force", name)
+
+
+def test_a_lost_charge_pays_for_a_new_invoice_after_a_restore(database: psycopg.Connection) -> None:
+    billing, dump = Billing(database), client("pg_dump", "-Fc")
+    lost = billing.collect_new_invoice(database)
+    with restored(dump) as copy:
+        assert billing.collect_new_invoice(copy) == lost
+
+
+def test_a_new_invoice_is_charged_once_the_lost_ids_are_skipped(database: psycopg.Connection) -> None:
+    [skip] = blocks("backup.md", "Skip the lost IDs", "pgsql")
+    billing, dump = Billing(database), client("pg_dump", "-Fc")
+    lost = [billing.collect_new_invoice(database) for _ in range(3)]
+    with restored(dump) as copy:
+        copy.execute(skip)
+        assert billing.collect_new_invoice(copy) not in lost
+    assert len(billing.charges) == len(lost) + 1
