@@ -6,7 +6,9 @@ clients/typescript/copy-manual.js copies the manual by the same rules, and expla
 import posixpath
 import re
 import shutil
-from collections.abc import Iterator
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -22,13 +24,22 @@ CODE_OR_LINK = re.compile(
 
 
 def files_in(path: Path) -> Iterator[Path]:
-    if SKIPPED.fullmatch(path.name):
+    if SKIPPED.fullmatch(path.name) or path.is_symlink():
         return
     if path.is_dir():
         for child in path.iterdir():
             yield from files_in(child)
     elif path.exists() and COPIED_FILE.fullmatch(path.name):
         yield path
+
+
+def sources_in(repository: Path) -> Sequence[str]:
+    if (repository / ".git").exists():
+        with suppress(OSError):  # Git is not installed.
+            command = ["git", "ls-files", "-z", "--", *SOURCES]
+            if listed := subprocess.run(command, cwd=repository, capture_output=True, encoding="utf-8").stdout:
+                return listed.split("\0")[:-1]
+    return SOURCES
 
 
 def without_outside_links(name: Path, page: str) -> str:
@@ -42,7 +53,7 @@ def without_outside_links(name: Path, page: str) -> str:
 
 
 def copy_manual(repository: Path, destination: Path) -> None:
-    for path in (path for source in SOURCES for path in files_in(repository / source)):
+    for path in (path for source in sources_in(repository) for path in files_in(repository / source)):
         name, content = path.relative_to(repository), path.read_bytes()
         if name.suffix == ".md":
             content = without_outside_links(name, content.decode()).encode()

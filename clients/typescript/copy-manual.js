@@ -1,6 +1,7 @@
 // Copies the manual into the package, whose messages name its pages. clients/python/hatch_build.py does the same,
 // because neither build can rely on the other's language. tests/conformance/test_installed_manual.py compares them.
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join, posix } from 'node:path';
 
 const SOURCES = ['docs', 'examples', 'CHANGELOG.md'];
@@ -18,8 +19,19 @@ const CODE_OR_LINK = /^ *(`{3,}).*?^ *\1 *$|`[^`\n]*`|\[((?:[^[\]]|\[[^\]]*\])*)
 function filesIn(root, name) {
   const path = join(root, name);
   if (SKIPPED.test(posix.basename(name)) || !existsSync(path)) return [];
-  if (statSync(path).isDirectory()) return readdirSync(path).flatMap((child) => filesIn(root, `${name}/${child}`));
-  return COPIED_FILE.test(name) ? [name] : [];
+  const entry = lstatSync(path);
+  if (entry.isDirectory()) return readdirSync(path).flatMap((child) => filesIn(root, `${name}/${child}`));
+  return entry.isFile() && COPIED_FILE.test(name) ? [name] : [];
+}
+
+/**
+ * In a checkout, returns only the tracked files, because someone who runs an example may have added a secret to it.
+ * @param {string} root
+ */
+function sourcesIn(root) {
+  if (!existsSync(join(root, '.git'))) return SOURCES;
+  const { stdout } = spawnSync('git', ['ls-files', '-z', '--', ...SOURCES], { cwd: root, encoding: 'utf8' });
+  return stdout ? stdout.split('\0').slice(0, -1) : SOURCES;
 }
 
 /**
@@ -40,7 +52,7 @@ const withoutOutsideLinks = (name, page) =>
  */
 export function copyManual(root, destination) {
   if (!existsSync(join(root, 'docs'))) console.warn(`${root} has no folder docs, so the package will lack the manual`);
-  for (const name of SOURCES.flatMap((source) => filesIn(root, source))) {
+  for (const name of sourcesIn(root).flatMap((source) => filesIn(root, source))) {
     const content = readFileSync(join(root, name));
     mkdirSync(dirname(join(destination, name)), { recursive: true });
     writeFileSync(join(destination, name), name.endsWith('.md') ? withoutOutsideLinks(name, `${content}`) : content);

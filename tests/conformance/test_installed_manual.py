@@ -79,6 +79,18 @@ def test_files_left_by_running_an_example_are_not_copied(sh, tmp_path, language)
     assert copied(sh, language, tmp_path, files) == {"examples/a/app.py": ""}
 
 
+@pytest.mark.parametrize("language", COPY)
+def test_untracked_files_of_a_checkout_are_not_copied(sh, tmp_path, language):
+    sh.run('mkdir -p "$1/docs"; cd "$1"; touch docs/a.md; git init -q; git add .', tmp_path / "repository")
+    assert copied(sh, language, tmp_path, {"examples/a/secrets.yml": ""}) == {"docs/a.md": ""}
+
+
+@pytest.mark.parametrize("language", COPY)
+def test_symbolic_links_are_not_followed(sh, tmp_path, language):
+    sh.run('mkdir -p "$1/examples"; ln -s ../docs "$1/examples/link"', tmp_path / "repository")
+    assert copied(sh, language, tmp_path, {"docs/a.md": ""}) == {"docs/a.md": ""}
+
+
 def test_build_in_a_checkout_keeps_its_readme(sh, tmp_path):
     assert built_readme(sh, tmp_path / "clone") == "The extension"
 
