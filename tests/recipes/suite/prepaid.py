@@ -1,6 +1,7 @@
 """Reads and loads the files of examples/prepaid-credits."""
 
 import os
+import re
 import subprocess
 from contextlib import suppress
 
@@ -10,6 +11,7 @@ from psycopg import errors
 
 EXAMPLE = ROOT / "examples/prepaid-credits"
 README = EXAMPLE / "README.md"
+REFERENCE = EXAMPLE / "reference.md"
 OWNER = "shop_owner"
 
 # The function as the manual of 0.13.0 defined it. It derived its IDs with md5().
@@ -34,11 +36,19 @@ BEGIN
 END $$"""
 
 
-class Ledger(Recipe):
-    """The objects of ledger.sql, without its retentions and grants, followed by these sections of accounts.md."""
+class Accounts(Recipe):
+    """Sections of accounts.md, whose accounts 11 and 12 become 1 and 2, as in the other recipes."""
 
     def __init__(self, *headings):
         super().__init__("accounts.md", *headings)
+
+    @property
+    def text(self):
+        return re.sub(r"\b1([12])\b", r"\1", super().text)
+
+
+class Ledger(Accounts):
+    """The objects of ledger.sql, without its retentions and grants, followed by these sections of accounts.md."""
 
     @property
     def text(self):
@@ -63,9 +73,10 @@ def login(role="webapp"):
 
 
 def follow(commands, role=OWNER, folder=ROOT, **variables):
-    """Runs shell commands with the server's client programs. The error of a failure has their messages."""
+    """Runs shell commands with the server's client programs, and returns their output. An error has their messages."""
     path = os.pathsep.join(filter(None, [os.environ.get("CLIENT_BIN"), os.environ["PATH"]]))
     env = {**os.environ, "PATH": path, "PGUSER": role, **variables}
     result = subprocess.run(["bash", "-ec", commands], cwd=folder, env=env, capture_output=True, text=True)
     if result.returncode:
         raise RuntimeError(result.stderr)
+    return result.stdout

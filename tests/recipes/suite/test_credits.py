@@ -10,7 +10,7 @@ import pytest
 from faults import connect, count, failing, overlap, paused, until, value, waiting
 from manual import Recipe, blocks, run
 from pg_idempotency.errors import classify
-from prepaid import BOOK_0_13, EXAMPLE, Ledger, as_role, create_roles
+from prepaid import BOOK_0_13, EXAMPLE, Accounts, Ledger, as_role, create_roles
 from psycopg import Connection, errors
 from psycopg.types.json import Jsonb
 
@@ -25,7 +25,7 @@ def app(database: Connection) -> Iterator[Connection]:
     create_roles(database, "webapp")
     database.execute((EXAMPLE / "ledger.sql").read_text())
     with connect() as connection:
-        run(as_role(connection), Recipe(PAGE, "Try it").statements)
+        run(as_role(connection), Accounts("Try it").statements)
         yield connection
 
 
@@ -148,7 +148,7 @@ def test_recipes_work_without_md5(database: Connection) -> None:
         for argument in "text", "bytea":
             database.execute(f"ALTER FUNCTION md5({argument}) RENAME TO disabled_md5")
         CREDITS.define(database)
-        run(database, Recipe(PAGE, "Try it").statements)
+        run(database, Accounts("Try it").statements)
         assert [value(database, "SELECT top_up(%s, 2, 1)", 'a\\b "é"') for _ in range(2)] == [True, False]
         assert balances(database) == [700, 301]
         run(database, credit.statements)
@@ -189,7 +189,7 @@ def test_nothing_is_repeated_after_the_purge(database: Connection, app: Connecti
     assert value(app, "SELECT refund(1, reference) FROM ledger WHERE kind = 'refund'") is False
     for key in "'p-1'", "'t-1'":
         with pytest.raises(errors.InvalidParameterValue, match="idempotency_gone"):
-            run(app, [Recipe(PAGE, "Try it").find(key)])
+            run(app, [Accounts("Try it").find(key)])
     assert [value(app, "SELECT refund(1, %s)", kept) for _ in range(2)] == [True, False]
     assert balances(app) == [700, 300]
 
@@ -238,7 +238,7 @@ def test_hint_holds_for_a_stored_refusal(database: Connection, app: Connection) 
 def test_page_shows_a_stored_refusal(database: Connection, app: Connection, operation: str, key: str) -> None:
     database.execute("""SELECT idempotency.configure_operation(%s, '{"save_refusals": true}')""", [operation])
     app.execute("SELECT book('fee', 'May', 1, -700)")
-    call = Recipe(PAGE, "Try it").find(key).replace(key, "'unpaid'").removesuffix("\\gset")
+    call = Accounts("Try it").find(key).replace(key, "'unpaid'").removesuffix("\\gset")
     assert tuple(app.execute(call).fetchone()) == ("refused", None)
 
 

@@ -1,4 +1,4 @@
-"""Gives each test the database shop, into which an ordinary owner has loaded the files as the README says."""
+"""Gives each test the database shop, into which an ordinary owner has loaded the files as accounts.md says."""
 
 import functools
 

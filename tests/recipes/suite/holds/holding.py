@@ -1,14 +1,19 @@
 """The calls and checks that the tests of holds share."""
 
 import uuid
+from pathlib import Path
 
 import psycopg
 from faults import value
 from manual import blocks
-from prepaid import OWNER, README, create_roles, follow, login
+from prepaid import OWNER, REFERENCE, create_roles, follow, login
 
-[LOAD] = blocks(README, "Load the files", "sh")
-[RESTRICT] = blocks(README, "Restrict the web role", "sh")
+[LOAD] = blocks("accounts.md", "Set it up", "sh run")
+RESTRICT, REVOKE, UPDATE = (
+    "cd examples/prepaid-credits; " + blocks(REFERENCE, heading, "sh")[0]
+    for heading in ("Restrict the web role", "After a restore", "Update from 0.16.0")
+)
+RELEASED = Path(__file__).with_name("0.16.0")
 INSTALL = {
     "extension": "psql -X -c 'CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency'",
     "sql_edition": blocks("hosted.md", "Install", "sh")[0],
@@ -33,6 +38,17 @@ def install(edition, name):
 def isolate(monkeypatch, level):
     """Sets the isolation level of new connections."""
     monkeypatch.setenv("PGOPTIONS", "-c default_transaction_isolation=" + level.replace(" ", "\\ "))
+
+
+def load_released(*names):
+    """Replaces the example's objects with those that these files of 0.16.0 create. Account 1 gets 1000 credits."""
+    with login(OWNER) as owner:
+        owner.execute("""DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE;
+                         DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, statement;
+                         UPDATE idempotency.account SET balance = 0""")
+        for name in names:
+            owner.execute((RELEASED / f"{name}.sql").read_text())
+        top_up(owner, 1000)
 
 
 def hold(app, estimate=220, buyer=1):

@@ -3,7 +3,7 @@
 import pytest
 from faults import count, value
 from holding import RESTRICT, balance, expire, hold, row_versions, sweep
-from prepaid import OWNER, follow, login
+from prepaid import EXAMPLE, OWNER, follow, login
 from psycopg import errors
 
 BYPASSES = [
@@ -19,15 +19,23 @@ BYPASSES = [
     "CREATE TABLE billing.mine ()",
 ]
 # Each statement gives a privilege to PUBLIC, or to a role of which webapp is a member.
-REMAINING_PRIVILEGES = {
-    "CREATE on schema public": "GRANT CREATE ON SCHEMA public TO PUBLIC",
-    f"CREATE on schema {OWNER}": f"CREATE SCHEMA AUTHORIZATION {OWNER}; GRANT ALL ON SCHEMA {OWNER} TO PUBLIC",
-    "CREATE on the database": "GRANT ALL ON DATABASE shop TO attempts",
-    "CREATEROLE": "ALTER ROLE attempts CREATEROLE",
-    "write access to public.hold": "GRANT UPDATE (amount) ON hold TO attempts",
-    "EXECUTE on idempotency.consume_once": f"""
-        SET ROLE {OWNER}; SELECT idempotency.grant_idempotency('attempts', 'use', '{{*}}')""",
-}
+REMAINING_PRIVILEGES = [
+    ("CREATE on schema public", "GRANT CREATE ON SCHEMA public TO PUBLIC"),
+    ("CREATE on schema public", "GRANT CREATE ON SCHEMA public TO PUBLIC; SET search_path = ''"),
+    (f"CREATE on schema {OWNER}", f"CREATE SCHEMA AUTHORIZATION {OWNER}; GRANT ALL ON SCHEMA {OWNER} TO PUBLIC"),
+    ("CREATE on the database", "GRANT ALL ON DATABASE shop TO attempts"),
+    ("CREATEROLE", "ALTER ROLE attempts CREATEROLE"),
+    *(
+        (f"write access to {table}", f"GRANT {privilege} ON {table} TO attempts")
+        for table in ("public.ledger", "public.hold", "idempotency.account")
+        for privilege in ("INSERT (account_id)", "UPDATE (account_id)", "DELETE", "TRUNCATE", "TRIGGER")
+    ),
+    *(
+        (f"EXECUTE on {function}", f"GRANT EXECUTE ON FUNCTION {function} TO attempts")
+        for function in "idempotency.consume_once billing.top_up".split()
+        + [f"public.{name}" for name in ("book", "refund", "purchase", "transfer", "hold", "settle")]
+    ),
+]
 WEBHOOK_CALLS = ["SELECT billing.top_up('pay-2', 1, 5)"]
 WEBAPP_CALLS = [
     "SELECT billing.open_account(3)",
@@ -61,7 +69,7 @@ def test_wrappers_do_the_work(admin, app):
 
 def test_each_role_has_only_its_wrappers(admin):
     for kind in "FUNCTIONS", "SCHEMAS":
-        admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} GRANT ALL ON {kind} TO webapp, webhook")
+        admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} GRANT ALL ON {kind} TO webapp, webhook, attempts")
     follow(RESTRICT)
     others = {"webapp": WEBHOOK_CALLS, "webhook": WEBAPP_CALLS, "attempts": WEBHOOK_CALLS + WEBAPP_CALLS}
     for role, calls in others.items():
@@ -95,13 +103,44 @@ def test_wrappers_ignore_temporary_objects(admin, app):
     assert row_versions(admin) == before
 
 
-@pytest.mark.parametrize("privilege", REMAINING_PRIVILEGES)
-def test_file_rejects_a_remaining_bypass(admin, privilege):
-    admin.execute("GRANT attempts TO webapp")
-    try:
-        admin.execute(f"{REMAINING_PRIVILEGES[privilege]}; RESET ROLE")
-        with pytest.raises(RuntimeError, match=f"could still create credits: role \\w+ has {privilege}"):
-            follow(RESTRICT)
-        assert count(admin, "pg_namespace WHERE nspname = 'billing'") == 0
-    finally:
-        admin.execute("REVOKE attempts FROM webapp; ALTER ROLE attempts NOCREATEROLE")
+@pytest.mark.parametrize("call", ["hold(1, 5)", "hold(1, 5, 'call')"])
+def test_hold_ignores_a_temporary_debt(admin, app, call):
+    follow(RESTRICT)
+    app.execute("""CREATE TEMP TABLE hold (LIKE hold INCLUDING ALL); GRANT ALL ON hold TO PUBLIC;
+                   INSERT INTO hold VALUES ('temporary', 1, 5000, NULL, 1, true)""")
+    app.execute(f"SELECT billing.{call}")
+    assert balance(app) == 995
+
+
+def test_wrapper_passes_the_call(admin, app):
+    follow(RESTRICT)
+    app.execute("SELECT billing.settle(1, billing.hold(1, 5, 'call'), 5)")
+    with pytest.raises(errors.UniqueViolation, match="already been charged"):
+        app.execute("SELECT billing.hold(1, 5, 'call')")
+    assert value(app, "SELECT statement(1)")["balance"] == 995
+
+
+@pytest.fixture
+def member(admin):
+    """webapp does not inherit this role's privileges, but could use them with SET ROLE."""
+    admin.execute("ALTER ROLE webapp NOINHERIT; GRANT attempts TO webapp")
+    yield
+    admin.execute("REVOKE attempts FROM webapp; ALTER ROLE webapp INHERIT")
+
+
+def test_file_rejects_a_remaining_bypass(admin, member):
+    with login(OWNER) as owner:
+        owner.execute("SELECT idempotency.grant_idempotency('attempts', 'use', '{*}')")
+    with pytest.raises(RuntimeError, match="could still create credits: role attempts has EXECUTE"):
+        follow(RESTRICT)
+    assert count(admin, "pg_namespace WHERE nspname = 'billing'") == 0
+
+
+def test_check_reports_each_privilege(admin, member):
+    follow(RESTRICT)
+    check = "DO $$" + (EXAMPLE / "entry_points.sql").read_text().rpartition("DO $$")[2]
+    for privilege, statement in REMAINING_PRIVILEGES:
+        with admin.transaction(force_rollback=True):
+            admin.execute(f"{statement}; SET ROLE {OWNER}")
+            with pytest.raises(errors.RaiseException, match=f"could still create credits: role \\w+ has {privilege}"):
+                admin.execute(check)

@@ -4,7 +4,7 @@ import pytest
 from faults import count, value
 from holding import LOAD, RESTRICT, balance, expire, hold, install, on_server, settle, sweep
 from manual import ROOT, Recipe, blocks, run
-from prepaid import BOOK_0_13, EXAMPLE, OWNER, README, follow, login
+from prepaid import BOOK_0_13, EXAMPLE, OWNER, follow, login
 from psycopg import errors
 
 # The first version whose pg_dump has --exclude-extension.
@@ -12,40 +12,26 @@ DUMP_VERSION = 170000
 
 
 def test_page_agrees_with_the_example():
-    ledger = (EXAMPLE / "ledger.sql").read_text()
-    for heading in "Purchases and transfers", "Set it up":
-        [code] = blocks("accounts.md", heading, "pgsql")
-        assert code in ledger
-    assert blocks("accounts.md", "Set it up", "sh run") == [LOAD]
+    [code] = blocks("accounts.md", "Purchases and transfers", "pgsql")
+    assert code in (EXAMPLE / "ledger.sql").read_text()
+
+
+def test_page_works_after_the_readme(admin):
+    """The README's first examples open account 1."""
+    with login(OWNER) as owner:
+        run(owner, Recipe("accounts.md", "Try it", "Holds").statements)
+    assert balance(admin, 11) == 700 - 110
 
 
 def test_files_load_on_top_of_a_copied_recipe(admin, app):
     with login(OWNER) as owner:
-        owner.execute(f"DROP TABLE hold; DROP ROUTINE hold, settle, release_holds; {BOOK_0_13}")
+        owner.execute(f"DROP ROUTINE hold, settle, release_holds, statement; DROP TABLE hold; {BOOK_0_13}")
     app.execute("SELECT top_up('pay-2', 1, 500)")
     follow(LOAD.replace("-f examples/prepaid-credits/ledger.sql", "") + RESTRICT)
     app.execute("SELECT billing.settle(1, billing.hold(1, 220), 330)")
     with login("webhook") as webhook:
         assert value(webhook, "SELECT billing.top_up('pay-2', 1, 500)") is False
     assert balance(app) == 1170
-
-
-def test_statement(app):
-    call = """SELECT response->>'purchase_id'
-                FROM idempotency.run_once('1', 'purchase:v1', 'k', '{"amount": 200}', 'purchase(jsonb)')"""
-    bought = value(app, call)
-    settle(app, hold(app), 110)
-    *bookings, statement = Recipe(README, "Top-ups, refunds and a statement").statements
-    run(app, bookings, {"bought": bought})
-    assert [(row.kind, row.sum) for row in app.execute(statement)] == [
-        ("top-up", 1000),
-        ("purchase", 800),
-        ("hold", 580),
-        ("release", 800),
-        ("usage", 690),
-        ("top-up", 1690),
-        ("refund", 1890),
-    ]
 
 
 @pytest.fixture

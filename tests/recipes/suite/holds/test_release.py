@@ -7,7 +7,7 @@ import pytest
 from faults import paused, trigger, until, value, waiting
 from holding import balance, expire, hold, isolate, settle, sweep, top_up
 from manual import Recipe, blocks, run
-from prepaid import OWNER, README, follow, login
+from prepaid import EXAMPLE, OWNER, README, follow, login
 
 EXPIRED, OLD = 100, 5000
 ROWS_READ = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'hold'"
@@ -30,8 +30,16 @@ def test_only_expired_holds_are_released(admin, app):
     expire(admin)
     hold(app, 30)
     for _ in range(2):
-        follow(*blocks(README, "A metered route", "sh"))
+        follow(*blocks(README, "Schedule", "sh"), folder=EXAMPLE)
         assert balance(app) == 970
+
+
+def test_hold_lasts_an_hour(admin, app):
+    hold(app)
+    for age, expected in ("50 minutes", 780), ("11 minutes", 1000):
+        admin.execute("UPDATE hold SET expires_at = expires_at - %s::interval", [age])
+        sweep()
+        assert balance(app) == expected
 
 
 def test_failing_account_does_not_stop_the_job(admin, app):

@@ -186,7 +186,7 @@ def test_concurrent_holds_pay_a_debt_once(admin, app, monkeypatch):
 
 @pytest.mark.parametrize("edition", ["sql_edition"])
 def test_two_settlements_deadlock_with_a_duplicate(admin, app):
-    """As the README's limits say. Retries then charge each cost once."""
+    """As reference.md says. Retries then charge each cost once."""
     first, second = hold(app), hold(app)
     with login() as other, ThreadPoolExecutor() as threads:
         app.execute("BEGIN")

@@ -1,0 +1,119 @@
+"""update.sql on the files of 0.16.0, and the grants that default privileges add."""
+
+import pytest
+from faults import count, value
+from holding import LOAD, RESTRICT, REVOKE, UPDATE, balance, hold, load_released, on_server, settle
+from prepaid import OWNER, as_role, create_roles, follow, login
+from psycopg import errors
+
+OBJECTS = """
+    SELECT pg_get_functiondef(oid) || proowner::regrole::text
+           || ARRAY(SELECT unnest(coalesce(proacl, acldefault('f', proowner)))::text ORDER BY 1)::text
+      FROM pg_proc WHERE pronamespace::regnamespace::text IN ('public', 'billing')
+    UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'public'
+    UNION ALL SELECT relname || relacl::text FROM pg_class WHERE relname IN ('ledger', 'hold')
+    UNION ALL SELECT (table_name, column_name, ordinal_position, data_type, column_default, is_nullable)::text
+                FROM information_schema.columns WHERE table_schema = 'public'
+    UNION ALL SELECT o::text FROM idempotency.idempotency_operations AS o
+    ORDER BY 1"""
+FORGERIES = "INSERT INTO hold VALUES ('forged', 1, 5, now())", "INSERT INTO ledger VALUES ('purchase', 'forged', 1, -5)"
+
+
+@pytest.mark.parametrize("wrappers", [[], ["entry_points"]], ids=["plain", "wrappers"])
+def test_update_matches_a_new_installation(admin, wrappers):
+    if wrappers:
+        follow(RESTRICT)
+    new = admin.execute(OBJECTS).fetchall()
+    admin.execute("""DROP SCHEMA IF EXISTS billing CASCADE;
+                     DELETE FROM idempotency.operation_contract WHERE operation = 'metered:v1'""")
+    load_released("ledger", "holds", *wrappers)
+    for _ in range(2):
+        follow(UPDATE)
+        assert admin.execute(OBJECTS).fetchall() == new
+
+
+def test_update_keeps_rows_edits_and_retentions(admin, app):
+    load_released("ledger", "holds")
+    running, debt = hold(app, 100), hold(app, 50)
+    settle(app, debt, 950)
+    as_role(admin, OWNER).execute("""
+        CREATE OR REPLACE FUNCTION purchase(request jsonb) RETURNS jsonb RETURN '"edited"'::jsonb;
+        SELECT idempotency.configure_operation(name, '{"retention": "1 year"}')
+          FROM unnest('{debit:v1,consume:v1,purchase:v1,transfer:v1,metered:v1}'::text[]) AS name""")
+    follow(UPDATE)
+    assert value(app, "SELECT purchase('{}')") == "edited"
+    assert count(admin, "idempotency.idempotency_operations WHERE retention = '1 year'") == 5
+    settle(app, running, 10)
+    hold(app, 5)
+    assert balance(app) == 1000 - 10 - 950 - 5
+
+
+def test_update_by_a_superuser_keeps_the_wrappers_owner(admin):
+    load_released("ledger", "holds", "entry_points")
+    follow(UPDATE, role=admin.info.user)
+    assert value(admin, "SELECT proowner::regrole::text FROM pg_proc WHERE oid = 'billing.hold'::regproc") == OWNER
+
+
+def test_update_after_loading_holds_onto_the_ledger(admin, app):
+    load_released("ledger")
+    follow(LOAD.replace("-f examples/prepaid-credits/ledger.sql", "") + UPDATE)
+    app.execute("SELECT settle(1, hold(1, 220, 'call'), 110)")
+    assert balance(app) == 890
+
+
+@pytest.fixture
+def defaults(admin):
+    """The owner's new tables and functions are granted to anon, and analyst may read the tables."""
+    create_roles(admin, "anon", "analyst")
+    grants = "ALL ON TABLES TO anon, webapp", "ALL ON FUNCTIONS TO anon", "SELECT ON TABLES TO analyst"
+    statements = ";".join(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} IN SCHEMA public GRANT {it}" for it in grants)
+    admin.execute(statements)
+    yield statements
+    on_server("DROP DATABASE IF EXISTS restored WITH (FORCE)")
+
+
+def check_no_forgery(*roles):
+    for role in roles:
+        with login(role) as connection:
+            for statement in FORGERIES:
+                with pytest.raises(errors.InsufficientPrivilege):
+                    connection.execute(statement)
+
+
+def test_files_revoke_default_grants(admin, defaults):
+    admin.execute("DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE")
+    admin.execute("DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, statement")
+    follow(LOAD)
+    check_no_forgery("anon")
+
+
+def test_update_revokes_default_grants(admin, app, defaults):
+    load_released("ledger", "holds")
+    admin.execute("GRANT INSERT ON hold TO PUBLIC")
+    follow(UPDATE)
+    check_no_forgery("anon")
+    assert value(admin, "SELECT has_table_privilege('anon', 'ledger', 'SELECT')") is False
+    assert value(admin, "SELECT has_table_privilege('analyst', 'ledger', 'SELECT')") is True
+    assert settle(app, hold(app), 110) is True
+
+
+def test_update_adds_no_default_grant_to_hold(admin, defaults):
+    load_released("ledger", "holds", "entry_points")
+    admin.execute("REVOKE ALL ON FUNCTION hold FROM anon")
+    follow(UPDATE)
+    assert value(admin, "SELECT has_function_privilege('anon', 'hold'::regproc, 'EXECUTE')") is False
+
+
+def test_grants_that_a_restore_brings_back_are_revoked(admin, defaults, monkeypatch):
+    follow(RESTRICT)
+    on_server(f"CREATE DATABASE restored OWNER {OWNER} TEMPLATE template0")
+    defaults = defaults.replace(f"FOR ROLE {OWNER}", "")  # Those of the role that restores apply.
+    commands = f'psql -X -d restored -c "{defaults}"; pg_dump shop | psql -X -v ON_ERROR_STOP=1 -d restored'
+    follow(commands, role=admin.info.user)
+    monkeypatch.setenv("PGDATABASE", "restored")
+    with login("anon") as anon, anon.transaction(force_rollback=True):
+        anon.execute(FORGERIES[0])
+    follow(REVOKE)
+    check_no_forgery("anon", "webapp")
+    with login() as app:
+        assert count(app, "ledger") == 2

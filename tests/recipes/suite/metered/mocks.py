@@ -1,0 +1,104 @@
+"""Loopback mocks of OpenAI's chat completions and of Stripe."""
+
+import hashlib
+import hmac
+import json
+import socket
+import threading
+import time
+import uuid
+from contextlib import suppress
+
+from faults import PATIENCE
+
+PIECES = 5
+# The stubs estimate 1 for the prompt and 1 for each piece. The final usage adds 0.5, which is rounded up.
+COST = PIECES + 2
+SECRET = "the provider's own message"
+SCRIPTS, INTENTS = {}, {}
+
+
+def partial_cost(pieces):
+    return 1 + pieces
+
+
+class Script:
+    """What the provider does for one prompt. Only the first run pauses and fails.
+
+    It waits for `resume` after `pause_after` pieces. `failure` is an HTTP status, or follows `pieces` pieces: "error"
+    is an event, "hang up" cuts the response, and "end" completes it without the usage.
+    """
+
+    def __init__(self, pause_after=None, failure=None, pieces=PIECES, piece="piece\n", tokens=2 * COST - 1):
+        self.pause_after, self.failure, self.pieces, self.piece = pause_after, failure, pieces, piece
+        self.tokens, self.prompt, self.runs = tokens, str(uuid.uuid4()), 0
+        self.paused, self.resume = threading.Event(), threading.Event()
+        SCRIPTS[self.prompt] = self
+
+    @property
+    def output(self):
+        return self.piece * PIECES
+
+    def run(self, request):
+        self.runs += 1
+        is_first = self.runs == 1
+        failure, pieces = (self.failure, self.pieces) if is_first else (None, PIECES)
+
+        def pause(sent):
+            if is_first and sent == self.pause_after:
+                self.paused.set()
+                self.resume.wait(PATIENCE)
+
+        def send(data):
+            event = f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode()
+            request.wfile.write(b"%x\r\n%s\r\n" % (len(event), event))
+
+        pause(0)
+        if isinstance(failure, int):
+            return error(failure)
+        with suppress(OSError):
+            request.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n")
+            request.wfile.write(b"Transfer-Encoding: chunked\r\nConnection: close\r\n\r\n")
+            send({"choices": [{"index": 0, "delta": {"role": "assistant", "content": ""}}]})
+            for number in range(1, pieces + 1):
+                send({"choices": [{"index": 0, "delta": {"content": self.piece}}]})
+                pause(number)
+            if failure == "hang up":
+                return request.connection.shutdown(socket.SHUT_RDWR)
+            if failure == "error":
+                send({"error": {"message": SECRET}})
+            elif not failure:
+                send({"choices": [{"index": 0, "delta": {}, "finish_reason": "stop"}]})
+                send({"choices": [], "usage": {"total_tokens": self.tokens}})
+                send("[DONE]")
+            request.wfile.write(b"0\r\n\r\n")
+
+
+def error(status):
+    return status, {"Content-Type": "application/json"}, json.dumps({"error": {"message": SECRET}})
+
+
+def respond(request, body):
+    if request.path == "/chat/completions":
+        return SCRIPTS[json.loads(body)["messages"][0]["content"]].run(request)
+    intent = INTENTS.get(request.path.removeprefix("/v1/payment_intents/"))
+    return (200, {"Content-Type": "application/json"}, json.dumps(intent)) if intent else error(401)
+
+
+def payment(account, amount):
+    """Returns the two events with which Stripe reports a new payment."""
+    name = f"pi_{uuid.uuid4().hex}"
+    intent = {"object": "payment_intent", "id": name, "amount_received": amount, "metadata": {"account": str(account)}}
+    INTENTS[name] = intent
+    checkout = {"object": "checkout.session", "payment_intent": name}
+    return event("checkout.session.completed", checkout), event("payment_intent.succeeded", intent)
+
+
+def event(kind, subject):
+    return json.dumps({"object": "event", "id": f"evt_{uuid.uuid4().hex}", "type": kind, "data": {"object": subject}})
+
+
+def signature(body, secret="whsec_test"):
+    now = int(time.time())
+    digest = hmac.new(secret.encode(), f"{now}.{body}".encode(), hashlib.sha256).hexdigest()
+    return {"Stripe-Signature": f"t={now},v1={digest}"}

@@ -1,0 +1,55 @@
+"""What a user would write, with the real SDKs. PROVIDERS is the URL of the mocks, and demo has the example's stubs."""
+
+import os
+
+from database import Session
+from demo import CALL_SECONDS, HIGHEST_COST, PRICES, Payment, cancel_order, create_order  # noqa: F401
+from fastapi import Request
+from openai import AsyncOpenAI
+from problems import Problem
+from sqlalchemy import text
+
+IS_DEMO = False
+MOCKS = os.environ["PROVIDERS"]
+completions = AsyncOpenAI(api_key="test", base_url=MOCKS, max_retries=0).chat.completions
+
+
+async def authenticate(request: Request, session: Session):
+    query = text("SELECT account_id FROM app_user WHERE id::text = :id")
+    if account := await session.scalar(query, {"id": request.headers.get("Authorization")}):
+        return account
+    raise Problem(401, "unauthenticated", "unknown token")
+
+
+async def verified_payment(body, headers):
+    import stripe  # Most tests do not need it, and it delays the start.
+
+    http = stripe.HTTPXClient()
+    client = stripe.StripeClient("sk_test", base_addresses={"api": MOCKS}, http_client=http, max_network_retries=0)
+    try:
+        event = client.construct_event(body, headers.get("Stripe-Signature", ""), "whsec_test")
+    except stripe.SignatureVerificationError:
+        raise Problem(400, "invalid_signature", "the signature is not valid") from None
+    if event.type == "payment_intent.succeeded":
+        intent = event.data.object
+    elif event.type == "checkout.session.completed":
+        intent = await client.v1.payment_intents.retrieve_async(event.data.object.payment_intent)
+    else:
+        return None
+    return Payment(intent.id, int(intent.metadata["account"]), intent.amount_received)
+
+
+async def generate(prompt):
+    messages, estimate = [{"role": "user", "content": prompt}], 1
+    stream = await completions.create(
+        model="mock", messages=messages, stream=True, stream_options={"include_usage": True}
+    )
+    async with stream:
+        async for chunk in stream:
+            if chunk.usage:
+                yield "", chunk.usage.total_tokens / 2
+                return
+            piece = chunk.choices[0].delta.content or ""
+            estimate += bool(piece)
+            yield piece, estimate
+    raise RuntimeError("the stream ended early")
