@@ -131,3 +131,7 @@ class TestScripts:
     def test_tsc(self, sh):
         # Building the package and the examples has already checked their TypeScript files in strict mode.
         lint(sh, "tsc_scripts", *files(r"^(?!clients|tests).*\.[cm]?js$|^clients/typescript/build\.js$"))
+
+    def test_tsc_credits(self, sh):
+        """No build compiles this example, because tsx runs its source."""
+        sh.run('in_web tsc --project "$WEB_TREE/examples/prepaid-credits/express"')
