@@ -10,6 +10,7 @@ from functools import cached_property
 
 from faults import PATIENCE, connect, until, value
 from mocks import signature
+from prepaid import login
 
 ESTIMATE, CREDITS, PRICE = 220, 1000, 200
 
@@ -86,7 +87,7 @@ class Customer:
             self.top_up(credits)
 
     def top_up(self, credits):
-        with connect() as database:
+        with login() as database:
             database.execute("INSERT INTO idempotency.account VALUES (%s, 0) ON CONFLICT DO NOTHING", [self.account])
             assert value(database, "SELECT top_up(%s, %s, %s)", str(uuid.uuid4()), self.account, credits)
 

@@ -40,6 +40,8 @@ async def verified_payment(body, headers):
 
 
 async def generate(prompt):
+    if len(prompt) > 100:
+        raise Problem(400, "invalid_request", "the prompt is too long")
     messages, estimate = [{"role": "user", "content": prompt}], 1
     stream = await completions.create(
         model="mock", messages=messages, stream=True, stream_options={"include_usage": True}

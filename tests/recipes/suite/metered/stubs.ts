@@ -31,6 +31,7 @@ export async function verifiedPayment(body: Buffer, headers: IncomingHttpHeaders
 }
 
 export async function* generate(prompt: string, signal: AbortSignal): AsyncGenerator<[string, number]> {
+  if (prompt.length > 100) throw new Problem(400, 'invalid_request', 'the prompt is too long');
   const stream = await openai.chat.completions.create(
     { model: 'mock', messages: [{ role: 'user', content: prompt }], stream: true, stream_options: { include_usage: true } },
     { signal },
