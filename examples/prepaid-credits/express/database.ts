@@ -1,10 +1,15 @@
-// The connection pool, which reads the PG* environment variables, and the calls of the credits' SQL functions.
+// The connection pools, which read the PG* environment variables, and the calls of the credits' SQL functions.
 import pg from 'pg';
 import { classify, InsufficientBalanceError, InvalidArgumentError } from 'pg-idempotency';
 import { Problem } from './problems.js';
 
 // Without these listeners, a lost connection would end the process. A query on that connection fails anyway.
-export const pool = new pg.Pool().on('error', console.error).on('connect', (client) => client.on('error', () => {}));
+const newPool = (max: number) =>
+  new pg.Pool({ max }).on('error', console.error).on('connect', (client) => client.on('error', () => {}));
+
+export const pool = newPool(10);
+/** Separate, or a customer who keeps the other pool busy could make a settlement fail, and get the output for free. */
+export const settlementPool = newPool(4);
 
 export type Database = pg.Pool | pg.ClientBase;
 

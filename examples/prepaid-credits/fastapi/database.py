@@ -1,4 +1,4 @@
-"""The connection pool, which reads the PG* environment variables, and the calls of the credits' SQL functions."""
+"""The connection pools, which read the PG* environment variables, and the calls of the credits' SQL functions."""
 
 from collections.abc import AsyncIterator
 from typing import Annotated, Any
@@ -11,7 +11,10 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 
-new_session = async_sessionmaker(create_async_engine("postgresql+psycopg://", pool_pre_ping=True))
+URL = "postgresql+psycopg://"
+new_session = async_sessionmaker(create_async_engine(URL, pool_pre_ping=True))
+# Separate, or a customer who keeps the other pool busy could make a settlement fail, and get the output for free.
+settlement_engine = create_async_engine(URL, pool_pre_ping=True, pool_size=4, max_overflow=0)
 
 
 async def get_session() -> AsyncIterator[AsyncSession]:

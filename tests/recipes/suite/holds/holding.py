@@ -14,6 +14,8 @@ RESTRICT, REVOKE, UPDATE = (
     for heading in ("Restrict the web role", "After a restore", "Update from 0.16.0")
 )
 RELEASED = Path(__file__).with_name("0.16.0")
+UNLOAD = """DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE;
+            DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, credit_statement"""
 INSTALL = {
     "extension": "psql -X -c 'CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA idempotency'",
     "sql_edition": blocks("hosted.md", "Install", "sh")[0],
@@ -43,9 +45,7 @@ def isolate(monkeypatch, level):
 def load_released(*names):
     """Replaces the example's objects with those that these files of 0.16.0 create. Account 1 gets 1000 credits."""
     with login(OWNER) as owner:
-        owner.execute("""DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE;
-                         DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, statement;
-                         UPDATE idempotency.account SET balance = 0""")
+        owner.execute(f"{UNLOAD}; UPDATE idempotency.account SET balance = 0")
         for name in names:
             owner.execute((RELEASED / f"{name}.sql").read_text())
         top_up(owner, 1000)

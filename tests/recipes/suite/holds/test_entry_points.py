@@ -117,7 +117,16 @@ def test_wrapper_passes_the_call(admin, app):
     app.execute("SELECT billing.settle(1, billing.hold(1, 5, 'call'), 5)")
     with pytest.raises(errors.UniqueViolation, match="already been charged"):
         app.execute("SELECT billing.hold(1, 5, 'call')")
-    assert value(app, "SELECT statement(1)")["balance"] == 995
+    assert value(app, "SELECT credit_statement(1)")["balance"] == 995
+
+
+@pytest.mark.parametrize("owner", [OWNER, "webapp"])
+def test_file_rejects_another_schema_named_billing(admin, owner):
+    admin.execute(f"CREATE SCHEMA billing AUTHORIZATION {owner}")
+    if owner == "webapp":
+        admin.execute("CREATE FUNCTION billing.open_account() RETURNS int RETURN 1")
+    with pytest.raises(RuntimeError, match='schema "billing" already exists'):
+        follow(RESTRICT)
 
 
 @pytest.fixture

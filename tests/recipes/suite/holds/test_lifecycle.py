@@ -25,7 +25,7 @@ def test_page_works_after_the_readme(admin):
 
 def test_files_load_on_top_of_a_copied_recipe(admin, app):
     with login(OWNER) as owner:
-        owner.execute(f"DROP ROUTINE hold, settle, release_holds, statement; DROP TABLE hold; {BOOK_0_13}")
+        owner.execute(f"DROP ROUTINE hold, settle, release_holds, credit_statement; DROP TABLE hold; {BOOK_0_13}")
     app.execute("SELECT top_up('pay-2', 1, 500)")
     follow(LOAD.replace("-f examples/prepaid-credits/ledger.sql", "") + RESTRICT)
     app.execute("SELECT billing.settle(1, billing.hold(1, 220), 330)")

@@ -2,7 +2,7 @@
 
 import pytest
 from faults import count, value
-from holding import LOAD, RESTRICT, REVOKE, UPDATE, balance, hold, load_released, on_server, settle
+from holding import LOAD, RESTRICT, REVOKE, UNLOAD, UPDATE, balance, hold, load_released, on_server, settle
 from prepaid import OWNER, as_role, create_roles, follow, login
 from psycopg import errors
 
@@ -48,6 +48,30 @@ def test_update_keeps_rows_edits_and_retentions(admin, app):
     assert balance(app) == 1000 - 10 - 950 - 5
 
 
+@pytest.mark.parametrize(
+    "edit",
+    [
+        "CREATE OR REPLACE FUNCTION refund(buyer bigint, purchase_id text) RETURNS boolean RETURN false",
+        "ALTER FUNCTION book SECURITY DEFINER",
+        "ALTER FUNCTION hold SET search_path = public",
+    ],
+)
+def test_update_discards_no_edit(admin, edit):
+    load_released("ledger", "holds")
+    admin.execute(edit)
+    with pytest.raises(RuntimeError, match="differs from that of 0.16.0"):
+        follow(UPDATE)
+
+
+def test_update_finds_the_objects_in_another_schema(admin, app):
+    load_released("ledger", "holds")
+    admin.execute(f"ALTER SCHEMA public RENAME TO shop; CREATE SCHEMA public AUTHORIZATION {OWNER}")
+    follow(UPDATE, PGOPTIONS="-c search_path=public,shop")
+    app.execute("SET search_path = public, shop")
+    assert settle(app, hold(app), 110) is True
+    assert count(admin, "pg_proc WHERE pronamespace = 'public'::regnamespace") == 0
+
+
 def test_update_by_a_superuser_keeps_the_wrappers_owner(admin):
     load_released("ledger", "holds", "entry_points")
     follow(UPDATE, role=admin.info.user)
@@ -66,9 +90,9 @@ def defaults(admin):
     """The owner's new tables and functions are granted to anon, and analyst may read the tables."""
     create_roles(admin, "anon", "analyst")
     grants = "ALL ON TABLES TO anon, webapp", "ALL ON FUNCTIONS TO anon", "SELECT ON TABLES TO analyst"
-    statements = ";".join(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} IN SCHEMA public GRANT {it}" for it in grants)
-    admin.execute(statements)
-    yield statements
+    for grant in grants:
+        admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} IN SCHEMA public GRANT {grant}")
+    yield
     on_server("DROP DATABASE IF EXISTS restored WITH (FORCE)")
 
 
@@ -81,20 +105,43 @@ def check_no_forgery(*roles):
 
 
 def test_files_revoke_default_grants(admin, defaults):
-    admin.execute("DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE")
-    admin.execute("DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, statement")
+    admin.execute(UNLOAD)
     follow(LOAD)
     check_no_forgery("anon")
 
 
 def test_update_revokes_default_grants(admin, app, defaults):
     load_released("ledger", "holds")
-    admin.execute("GRANT INSERT ON hold TO PUBLIC")
+    admin.execute("GRANT INSERT ON ledger TO PUBLIC")
+    admin.execute("GRANT INSERT (hold_id, account_id, amount, expires_at) ON hold TO webhook")
     follow(UPDATE)
-    check_no_forgery("anon")
+    check_no_forgery("anon", "webhook")
     assert value(admin, "SELECT has_table_privilege('anon', 'ledger', 'SELECT')") is False
     assert value(admin, "SELECT has_table_privilege('analyst', 'ledger', 'SELECT')") is True
     assert settle(app, hold(app), 110) is True
+
+
+def test_update_keeps_what_the_application_had_through_a_group(admin, app, defaults):
+    load_released("ledger", "holds")
+    admin.execute("REVOKE ALL ON ledger, hold FROM webapp; GRANT anon TO webapp")
+    try:
+        follow(UPDATE)
+    finally:
+        admin.execute("REVOKE anon FROM webapp")
+    check_no_forgery("anon")
+    assert settle(app, hold(app), 110) is True
+
+
+def test_update_closes_the_wrappers_to_default_grants(admin, app, defaults):
+    for kind in "SCHEMAS", "FUNCTIONS":
+        admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} GRANT ALL ON {kind} TO anon, webapp, webhook")
+    load_released("ledger", "holds", "entry_points")
+    follow(UPDATE)
+    with login("anon") as anon, pytest.raises(errors.InsufficientPrivilege):
+        anon.execute("SELECT billing.top_up('gift', 1, 5)")
+    with login("webhook") as webhook:
+        webhook.execute("SELECT billing.top_up('pay-2', 1, 5)")
+    app.execute("SELECT billing.hold(1, 1005)")
 
 
 def test_update_adds_no_default_grant_to_hold(admin, defaults):
@@ -107,9 +154,8 @@ def test_update_adds_no_default_grant_to_hold(admin, defaults):
 def test_grants_that_a_restore_brings_back_are_revoked(admin, defaults, monkeypatch):
     follow(RESTRICT)
     on_server(f"CREATE DATABASE restored OWNER {OWNER} TEMPLATE template0")
-    defaults = defaults.replace(f"FOR ROLE {OWNER}", "")  # Those of the role that restores apply.
-    commands = f'psql -X -d restored -c "{defaults}"; pg_dump shop | psql -X -v ON_ERROR_STOP=1 -d restored'
-    follow(commands, role=admin.info.user)
+    grants = ";".join(f"ALTER DEFAULT PRIVILEGES GRANT ALL ON {it} TO anon, webapp" for it in ("TABLES", "FUNCTIONS"))
+    follow(f'psql -X -d restored -c "{grants}"; pg_dump -Fc shop | pg_restore -1 -d restored')
     monkeypatch.setenv("PGDATABASE", "restored")
     with login("anon") as anon, anon.transaction(force_rollback=True):
         anon.execute(FORGERIES[0])
@@ -117,3 +163,8 @@ def test_grants_that_a_restore_brings_back_are_revoked(admin, defaults, monkeypa
     check_no_forgery("anon", "webapp")
     with login() as app:
         assert count(app, "ledger") == 2
+        follow(RESTRICT)
+        for statement in "SELECT billing.top_up('gift', 1, 5)", "UPDATE idempotency.account SET balance = 5000":
+            with pytest.raises(errors.InsufficientPrivilege):
+                app.execute(statement)
+        app.execute("SELECT billing.hold(1, 5)")

@@ -57,7 +57,7 @@ class Service:
 
     def __init__(self, framework, source, folder, database, providers=None, edit=None, host="127.0.0.1"):
         shutil.copytree(source / framework, folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
-        extension = EXTENSIONS[framework]
+        self.framework, extension = framework, EXTENSIONS[framework]
         if framework == "express":
             link_packages(folder)
         if providers:
