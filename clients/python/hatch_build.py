@@ -7,6 +7,7 @@ import posixpath
 import re
 import shutil
 import subprocess
+import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -39,6 +40,11 @@ def sources_in(repository: Path) -> Sequence[str]:
             command = ["git", "ls-files", "-z", "--", *SOURCES]
             if listed := subprocess.run(command, cwd=repository, capture_output=True, encoding="utf-8").stdout:
                 return listed.split("\0")[:-1]
+        warnings.warn(
+            f"git ls-files failed in {repository}, "
+            "so the package will also contain untracked files of docs and examples",
+            stacklevel=1,
+        )
     return SOURCES
 
 

@@ -31,7 +31,9 @@ function filesIn(root, name) {
 function sourcesIn(root) {
   if (!existsSync(join(root, '.git'))) return SOURCES;
   const { stdout } = spawnSync('git', ['ls-files', '-z', '--', ...SOURCES], { cwd: root, encoding: 'utf8' });
-  return stdout ? stdout.split('\0').slice(0, -1) : SOURCES;
+  if (stdout) return stdout.split('\0').slice(0, -1);
+  console.warn(`git ls-files failed in ${root}, so the package will also contain untracked files of docs and examples`);
+  return SOURCES;
 }
 
 /**
