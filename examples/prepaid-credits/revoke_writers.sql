@@ -1,12 +1,16 @@
 -- Revokes the grants with which a role could create credits by writing
--- to ledger or hold. update.sql runs this file, and reference.md has
--- the command to run after a restore.
+-- to ledger or hold, or by calling billing.top_up. update.sql runs this
+-- file, and reference.md has the command to run after a restore.
 --
 -- A role with use access keeps its privileges, because it can create
 -- credits anyway. One that may read the balances keeps SELECT.
 
 DO $$
 DECLARE
+    users oid[] := ARRAY(
+        SELECT r.oid FROM pg_roles AS r, idempotency.idempotency_grant
+         WHERE access = 'use' AND pg_has_role(r.oid, role, 'USAGE')
+         GROUP BY r.oid);
     writer record;
     member regrole;
 BEGIN
@@ -27,13 +31,24 @@ BEGIN
          CROSS JOIN aclexplode(acl)
           LEFT JOIN pg_roles AS r ON r.oid = grantee
          WHERE c.oid IN ('ledger'::regclass, to_regclass('hold'))
-           AND grantee <> c.relowner
-           AND NOT has_function_privilege(coalesce(r.rolname, 'public'),
-                       'idempotency.consume_once'::regproc, 'EXECUTE')
+           AND NOT pg_has_role(grantee, c.relowner, 'USAGE')
+           AND grantee <> ALL (users)
          GROUP BY c.oid, grantee, r.rolname
         HAVING bool_or(privilege_type <> 'SELECT')
     LOOP
-        EXECUTE format('REVOKE ALL ON %s FROM %s CASCADE',
+        -- REVOKE would miss another grantor's grant, or would also take
+        -- what the writer has passed on, perhaps to the application.
+        SELECT a.grantor INTO member
+          FROM pg_class AS c, aclexplode(relacl) AS a
+         WHERE c.oid = writer.relation AND a.grantor <> relowner
+           AND writer.grantee IN (a.grantor, a.grantee);
+        IF FOUND THEN
+            RAISE 'role % has passed on its privileges on %',
+                member, writer.relation
+                USING HINT = 'Revoke its grant option, and grant those '
+                             'privileges as the owner instead.';
+        END IF;
+        EXECUTE format('REVOKE ALL ON %s FROM %s',
                        writer.relation, writer.role);
         RAISE WARNING 'revoked the access of % to %',
             writer.role, writer.relation;
@@ -43,15 +58,33 @@ BEGIN
         END IF;
         -- The application may have had its privileges as a member.
         FOR member IN
-            SELECT oid FROM pg_roles
+            SELECT oid FROM unnest(users) AS oid
              WHERE NOT pg_has_role(oid, writer.relowner, 'USAGE')
                AND (writer.grantee = 0
                     OR pg_has_role(oid, writer.grantee, 'USAGE'))
-               AND has_function_privilege(oid,
-                       'idempotency.consume_once'::regproc, 'EXECUTE')
         LOOP
             EXECUTE format('GRANT %s ON %s TO %s',
                            writer.granted, writer.relation, member);
         END LOOP;
+    END LOOP;
+END $$;
+
+-- entry_points.sql gives no role both of these wrappers, but default
+-- privileges do.
+DO $$
+DECLARE
+    role regrole;
+BEGIN
+    FOR role IN
+        SELECT grantee FROM pg_proc, aclexplode(proacl)
+         WHERE pronamespace = to_regnamespace('billing')
+           AND proname IN ('top_up', 'hold')
+           AND grantee NOT IN (0, proowner)
+           AND pg_get_userbyid(grantee) <> 'webhook'
+         GROUP BY grantee HAVING count(DISTINCT proname) = 2
+    LOOP
+        EXECUTE format('REVOKE ALL ON FUNCTION billing.top_up FROM %s',
+                       role);
+        RAISE WARNING 'revoked the access of % to billing.top_up', role;
     END LOOP;
 END $$;

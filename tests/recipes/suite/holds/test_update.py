@@ -144,6 +144,41 @@ def test_update_closes_the_wrappers_to_default_grants(admin, app, defaults):
     app.execute("SELECT billing.hold(1, 1005)")
 
 
+def test_update_leaves_the_web_role_its_wrappers(admin, app):
+    load_released("ledger", "holds", "entry_points")
+    admin.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA billing TO webapp, webhook")  # As after a restore.
+    follow(UPDATE)
+    with pytest.raises(errors.InsufficientPrivilege):
+        app.execute("SELECT billing.top_up('gift', 1, 5)")
+    with login("webhook") as webhook:
+        webhook.execute("SELECT billing.top_up('pay-2', 1, 5)")
+    app.execute("SELECT billing.hold(1, 1005)")
+
+
+def test_wrappers_are_closed_to_a_role_that_can_use_every_schema(admin, defaults):
+    admin.execute(f"ALTER DEFAULT PRIVILEGES FOR ROLE {OWNER} GRANT ALL ON FUNCTIONS TO anon")
+    follow(RESTRICT)
+    admin.execute("GRANT USAGE ON SCHEMA billing TO anon")  # As pg_read_all_data does.
+    with login("anon") as anon, pytest.raises(errors.InsufficientPrivilege, match="function top_up"):
+        anon.execute("SELECT billing.top_up('gift', 1, 5)")
+
+
+def test_update_does_not_take_a_stray_grant_for_use_access(admin, defaults):
+    load_released("ledger", "holds")
+    admin.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO anon")
+    follow(UPDATE)
+    check_no_forgery("anon")
+
+
+@pytest.mark.parametrize(("grantor", "grantee"), [("anon", "webapp"), ("webapp", "analyst")])
+def test_update_stops_at_a_grant_that_a_role_has_passed_on(admin, defaults, grantor, grantee):
+    load_released("ledger", "holds")
+    admin.execute(f"GRANT INSERT ON hold TO {grantor} WITH GRANT OPTION")
+    as_role(admin, grantor).execute(f"GRANT INSERT ON hold TO {grantee}")
+    with pytest.raises(RuntimeError, match=f"role {grantor} has passed on its privileges on hold"):
+        follow(UPDATE)
+
+
 def test_update_adds_no_default_grant_to_hold(admin, defaults):
     load_released("ledger", "holds", "entry_points")
     admin.execute("REVOKE ALL ON FUNCTION hold FROM anon")
