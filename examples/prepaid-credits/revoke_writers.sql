@@ -8,9 +8,13 @@
 DO $$
 DECLARE
     users oid[] := ARRAY(
-        SELECT r.oid FROM pg_roles AS r, idempotency.idempotency_grant
-         WHERE access = 'use' AND pg_has_role(r.oid, role, 'USAGE')
-         GROUP BY r.oid);
+        SELECT DISTINCT r.oid FROM pg_roles AS r, (
+               SELECT role::oid FROM idempotency.idempotency_grant
+                WHERE access = 'use'
+               UNION ALL
+               SELECT relowner FROM pg_class
+                WHERE oid = 'idempotency.account'::regclass) AS granted
+         WHERE pg_has_role(r.oid, role, 'USAGE'));
     writer record;
     member regrole;
 BEGIN
@@ -36,10 +40,15 @@ BEGIN
          GROUP BY c.oid, grantee, r.rolname
         HAVING bool_or(privilege_type <> 'SELECT')
     LOOP
+        IF NOT pg_has_role(writer.relowner, 'USAGE') THEN
+            RAISE 'must be owner of table %', writer.relation
+                USING HINT = 'Run this as a member of both owners.';
+        END IF;
         -- REVOKE would miss another grantor's grant, or would also take
         -- what the writer has passed on, perhaps to the application.
         SELECT a.grantor INTO member
-          FROM pg_class AS c, aclexplode(relacl) AS a
+          FROM pg_class AS c JOIN pg_attribute ON attrelid = c.oid,
+               aclexplode(relacl || attacl) AS a
          WHERE c.oid = writer.relation AND a.grantor <> relowner
            AND writer.grantee IN (a.grantor, a.grantee);
         IF FOUND THEN
@@ -73,18 +82,26 @@ END $$;
 -- privileges do.
 DO $$
 DECLARE
-    role regrole;
+    role text;
 BEGIN
     FOR role IN
-        SELECT grantee FROM pg_proc, aclexplode(proacl)
+        SELECT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
+          FROM pg_proc, aclexplode(proacl)
          WHERE pronamespace = to_regnamespace('billing')
            AND proname IN ('top_up', 'hold')
-           AND grantee NOT IN (0, proowner)
+           AND grantee <> proowner
            AND pg_get_userbyid(grantee) <> 'webhook'
          GROUP BY grantee HAVING count(DISTINCT proname) = 2
     LOOP
         EXECUTE format('REVOKE ALL ON FUNCTION billing.top_up FROM %s',
                        role);
         RAISE WARNING 'revoked the access of % to billing.top_up', role;
+        PERFORM FROM pg_proc, aclexplode(proacl)
+         WHERE oid = 'billing.top_up'::regproc AND grantee <> proowner;
+        IF NOT FOUND THEN
+            RAISE 'no role could call billing.top_up'
+                USING HINT = 'In revoke_writers.sql, replace webhook '
+                             'with the role of your webhook.';
+        END IF;
     END LOOP;
 END $$;

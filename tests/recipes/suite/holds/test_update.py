@@ -3,7 +3,7 @@
 import pytest
 from faults import count, value
 from holding import LOAD, RESTRICT, REVOKE, UNLOAD, UPDATE, balance, hold, load_released, on_server, settle
-from prepaid import OWNER, as_role, create_roles, follow, login
+from prepaid import EXAMPLE, OWNER, as_role, create_roles, follow, login
 from psycopg import errors
 
 OBJECTS = """
@@ -144,9 +144,10 @@ def test_update_closes_the_wrappers_to_default_grants(admin, app, defaults):
     app.execute("SELECT billing.hold(1, 1005)")
 
 
-def test_update_leaves_the_web_role_its_wrappers(admin, app):
+@pytest.mark.parametrize("roles", ["webapp, webhook", "PUBLIC"])
+def test_update_leaves_the_web_role_its_wrappers(admin, app, roles):
     load_released("ledger", "holds", "entry_points")
-    admin.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA billing TO webapp, webhook")  # As after a restore.
+    admin.execute(f"GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA billing TO {roles}")
     follow(UPDATE)
     with pytest.raises(errors.InsufficientPrivilege):
         app.execute("SELECT billing.top_up('gift', 1, 5)")
@@ -170,11 +171,36 @@ def test_update_does_not_take_a_stray_grant_for_use_access(admin, defaults):
     check_no_forgery("anon")
 
 
+def test_update_does_not_lock_out_a_renamed_webhook(admin, defaults):
+    load_released("ledger", "holds", "entry_points")
+    admin.execute("REVOKE ALL ON FUNCTION billing.top_up FROM webhook")
+    admin.execute("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA billing TO analyst")
+    with pytest.raises(RuntimeError, match="no role could call billing.top_up"):
+        follow(UPDATE)
+
+
+@pytest.fixture
+def other_owner(admin, defaults):
+    admin.execute(f"ALTER TABLE hold OWNER TO analyst; GRANT ALL ON hold TO {OWNER}, anon")
+
+
+def test_owner_of_the_edition_keeps_its_grants(admin, other_owner):
+    follow(REVOKE, role=admin.info.user)
+    assert value(admin, f"SELECT has_table_privilege('{OWNER}', 'hold', 'INSERT')") is True
+    check_no_forgery("anon")
+
+
+def test_revocation_that_would_have_no_effect_fails(other_owner):
+    with pytest.raises(RuntimeError, match="must be owner of table hold"):
+        follow(REVOKE)
+
+
+@pytest.mark.parametrize("privilege", ["INSERT", "INSERT (hold_id)"])
 @pytest.mark.parametrize(("grantor", "grantee"), [("anon", "webapp"), ("webapp", "analyst")])
-def test_update_stops_at_a_grant_that_a_role_has_passed_on(admin, defaults, grantor, grantee):
+def test_update_stops_at_a_grant_that_a_role_has_passed_on(admin, defaults, grantor, grantee, privilege):
     load_released("ledger", "holds")
     admin.execute(f"GRANT INSERT ON hold TO {grantor} WITH GRANT OPTION")
-    as_role(admin, grantor).execute(f"GRANT INSERT ON hold TO {grantee}")
+    as_role(admin, grantor).execute(f"GRANT {privilege} ON hold TO {grantee}")
     with pytest.raises(RuntimeError, match=f"role {grantor} has passed on its privileges on hold"):
         follow(UPDATE)
 
@@ -184,6 +210,19 @@ def test_update_adds_no_default_grant_to_hold(admin, defaults):
     admin.execute("REVOKE ALL ON FUNCTION hold FROM anon")
     follow(UPDATE)
     assert value(admin, "SELECT has_function_privilege('anon', 'hold'::regproc, 'EXECUTE')") is False
+
+
+def test_application_works_again_after_a_restore_with_its_default_grants(admin, defaults, monkeypatch):
+    on_server(f"CREATE DATABASE restored OWNER {OWNER} TEMPLATE template0")
+    grants = ";".join(f"ALTER DEFAULT PRIVILEGES GRANT ALL ON {it} TO webapp" for it in ("TABLES", "FUNCTIONS"))
+    follow(f'psql -X -d restored -c "{grants}"; pg_dump -Fc shop | pg_restore -1 -d restored')
+    monkeypatch.setenv("PGDATABASE", "restored")
+    follow(REVOKE)
+    with login(OWNER) as owner:
+        for name in "ledger", "holds":
+            owner.execute((EXAMPLE / f"{name}.sql").read_text().rpartition("\n\n")[2])
+    with login() as app:
+        assert settle(app, hold(app), 110) is True
 
 
 def test_grants_that_a_restore_brings_back_are_revoked(admin, defaults, monkeypatch):
