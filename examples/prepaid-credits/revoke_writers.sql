@@ -82,26 +82,30 @@ END $$;
 -- privileges do.
 DO $$
 DECLARE
-    role text;
+    role oid;
+    name text;
+    callers oid[];
 BEGIN
     FOR role IN
-        SELECT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC')
-          FROM pg_proc, aclexplode(proacl)
+        SELECT grantee FROM pg_proc, aclexplode(proacl)
          WHERE pronamespace = to_regnamespace('billing')
-           AND proname IN ('top_up', 'hold')
-           AND grantee <> proowner
+           AND proname IN ('top_up', 'hold') AND grantee <> proowner
            AND pg_get_userbyid(grantee) <> 'webhook'
          GROUP BY grantee HAVING count(DISTINCT proname) = 2
     LOOP
-        EXECUTE format('REVOKE ALL ON FUNCTION billing.top_up FROM %s',
-                       role);
-        RAISE WARNING 'revoked the access of % to billing.top_up', role;
-        PERFORM FROM pg_proc, aclexplode(proacl)
+        name := coalesce(nullif(role, 0)::regrole::text, 'PUBLIC');
+        EXECUTE 'REVOKE ALL ON FUNCTION billing.top_up FROM ' || name;
+        SELECT array_agg(grantee) INTO callers
+          FROM pg_proc, aclexplode(proacl)
          WHERE oid = 'billing.top_up'::regproc AND grantee <> proowner;
-        IF NOT FOUND THEN
-            RAISE 'no role could call billing.top_up'
-                USING HINT = 'In revoke_writers.sql, replace webhook '
-                             'with the role of your webhook.';
+        IF callers IS NULL THEN
+            RAISE 'no role could call billing.top_up without %', name
+                USING HINT = 'If that is your webhook, revoke its other '
+                             'wrappers. Otherwise, revoke this one.';
+        ELSIF role = ANY (callers) THEN
+            RAISE 'could not revoke billing.top_up from %', name
+                USING HINT = 'Revoke it as the role that granted it.';
         END IF;
+        RAISE WARNING 'revoked the access of % to billing.top_up', name;
     END LOOP;
 END $$;

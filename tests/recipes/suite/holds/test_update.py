@@ -179,6 +179,14 @@ def test_update_does_not_lock_out_a_renamed_webhook(admin, defaults):
         follow(UPDATE)
 
 
+def test_update_stops_at_a_top_up_that_a_role_has_passed_on(admin, defaults):
+    load_released("ledger", "holds", "entry_points")
+    admin.execute("GRANT EXECUTE ON FUNCTION billing.top_up TO webhook WITH GRANT OPTION")
+    as_role(admin, "webhook").execute("GRANT EXECUTE ON FUNCTION billing.top_up TO webapp")
+    with pytest.raises(RuntimeError, match="could not revoke billing.top_up from webapp"):
+        follow(UPDATE)
+
+
 @pytest.fixture
 def other_owner(admin, defaults):
     admin.execute(f"ALTER TABLE hold OWNER TO analyst; GRANT ALL ON hold TO {OWNER}, anon")
