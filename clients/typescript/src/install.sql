@@ -5,7 +5,7 @@ DECLARE
     caller_target CONSTANT pg_catalog.text := pg_catalog.current_setting('idempotency_sql.install_schema', true);
     target CONSTANT pg_catalog.name := pg_catalog.convert_from(pg_catalog.decode('@schema@', 'hex'), 'UTF8');
     package_version CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.18.0', '.');
-    oldest_extension CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.3.0', '.');
+    oldest_extension CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.9.0', '.');
     namespace pg_catalog.oid;
     extension pg_catalog.record;
     installed pg_catalog.record;
@@ -32,7 +32,7 @@ BEGIN
         IF string_to_array(extension.version, '.')::int4[] < oldest_extension THEN
             RAISE object_not_in_prerequisite_state USING
                 MESSAGE = 'extension "idempotency" has version ' || extension.version
-                          || ', but this package needs 0.3.0 or later',
+                          || ', but this package needs 0.9.0 or later',
                 HINT = 'Install a newer release on the server. Then, as the owner, run ALTER EXTENSION idempotency '
                        'UPDATE and SELECT ' || quote_ident(target) || '.idempotency_sync_grants() in one transaction.';
         END IF;
