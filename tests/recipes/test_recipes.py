@@ -6,9 +6,9 @@ from harness.shell import PYTEST_PASSED
 pytestmark = [pytest.mark.recipes, pytest.mark.one_version]
 # The tests of Kafka and of the job queues mostly wait, so they run concurrently with the others.
 KAFKA, JOBS = ["test_kafka.py"], ["test_jobs.py", "test_smtp.py"]
-# These need the frameworks of the conformance suite's environment.
-FLASK_ROUTE, METERED = "holds/test_flask_route.py", "metered"
-SELECTIONS = {"recipes": [f"--ignore={file}" for file in [*KAFKA, *JOBS, FLASK_ROUTE, METERED]], "kafka": KAFKA}
+# This needs the frameworks of the conformance suite's environment.
+METERED = "metered"
+SELECTIONS = {"recipes": [f"--ignore={file}" for file in [*KAFKA, *JOBS, METERED]], "kafka": KAFKA}
 
 
 @pytest.mark.parametrize("name", SELECTIONS)
@@ -29,10 +29,10 @@ def test_jobs(sh, web, start_server):
 
 
 def test_metered(sh, web, start_server):
-    """The services of examples/prepaid-credits, and the Flask route that they replace."""
+    """The services of examples/prepaid-credits."""
     sh.once("recipes", "recipes_packages")
     sh.once("recipes-node", "need_node; recipes_node_packages")
     start_server("max_connections = 300")  # Not a shared server, because the tests restart it.
     sh.run("need curl")
     command = 'cd tests/recipes/suite; WEB=$WEB WEB_PYTHONPATH=$WEB/recipes in_web python3 -m pytest "$@"'
-    sh.run(command, METERED, FLASK_ROUTE, expect=PYTEST_PASSED)
+    sh.run(command, METERED, expect=PYTEST_PASSED)
