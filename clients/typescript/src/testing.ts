@@ -6,7 +6,6 @@ import { SCHEMA_ONLY } from './core/options.js';
 import { Columns } from './database/columns.js';
 import { isTrue } from './database/connection.js';
 import { type Database, toDriver } from './database/driver.js';
-import { setupError } from './database/setup-error.js';
 import { Call, DEFAULT_SCHEMA, identifier, text } from './database/statements.js';
 
 const TABLES = [
@@ -25,10 +24,6 @@ const FOUND = new Columns({ found: 'to_regclass IS NOT NULL' });
  * open.
  */
 export async function reset<Tx = ClientBase>(database: Database<Tx>, options?: { schema?: string }): Promise<void> {
-  // Ignoring a mistake here would empty the default schema.
-  if (typeof (options ?? {}) !== 'object' || Object.keys(options ?? {}).some((name) => name !== 'schema')) {
-    throw setupError("the only option of reset() is schema, as in { schema: 'keys' }", 'an-option-is-rejected');
-  }
   const { schema = DEFAULT_SCHEMA } = readOptions('reset()', options, SCHEMA_ONLY);
   const find = new Call('pg_catalog', 'to_regclass', FOUND, [text(`${identifier(schema)}.idempotency_record`)]);
   await toDriver(database).transaction(async (_, query) => {

@@ -1,7 +1,8 @@
 // The attempts that this process has not finished, and waiting for them before it exits.
+import { InvalidArgumentError } from '../database/errors.js';
 import { sharedState } from '../support/copies.js';
 import { MAX_TIMER_MS, nextTurn, within } from '../support/timers.js';
-import { lenient, numeric, readValue } from './option-rules.js';
+import { numeric, readValue } from './option-rules.js';
 
 interface Running {
   warn(reason: string): void;
@@ -9,7 +10,7 @@ interface Running {
 
 const { running, waiting } = sharedState('running', { running: new Set<Running>(), waiting: new Set<() => void>() });
 
-const TIMEOUT = lenient(numeric('a number of milliseconds, or drainAttempts() does not wait', (ms) => !isNaN(ms)));
+const TIMEOUT = numeric('a number of milliseconds', (ms) => !isNaN(ms));
 
 export const track = (attempt: Running): void => void running.add(attempt);
 
@@ -23,10 +24,10 @@ export function untrack(attempt: Running): void {
  * includes calls of `attempt`, requests whose client has left or whose handler continues after responding, and
  * attempts that begin meanwhile. Call it after the server has stopped accepting requests, and before you end the pool.
  *
- * Returns the number of attempts that remain, and logs their keys. Never rejects.
+ * Returns the number of attempts that remain, and logs their keys. Throws only for an invalid `timeoutMs`.
  */
 export async function drainAttempts(timeoutMs: number): Promise<number> {
-  const end = performance.now() + (readValue('timeoutMs', timeoutMs, TIMEOUT) ?? 0);
+  const end = performance.now() + readValue('timeoutMs', timeoutMs, TIMEOUT, InvalidArgumentError);
   // In the next turn, a finished attempt has released its response, and its caller may have begun another.
   await nextTurn();
   while (running.size && performance.now() < end) {

@@ -1,6 +1,5 @@
 // The options that several functions share.
-import { DEFAULT_SCHEMA } from '../database/statements.js';
-import { essential, FLAG, isName, milliseconds, type Rule, type Rules, when } from './option-rules.js';
+import { FLAG, isName, milliseconds, type Rule, type Rules, when } from './option-rules.js';
 
 /** The options of `once` and `consume`, which `attempt` also accepts. */
 export interface Options {
@@ -25,9 +24,8 @@ export const RULES: Rules<Options> = {
     read: (value) => (value === null ? null : readTime(value === Infinity ? INDEFINITELY : value)),
     unset: 'undefined',
   },
-  // Another schema has other keys and contracts.
-  schema: essential(when("the name of a schema, such as 'idempotency'", isName), DEFAULT_SCHEMA),
-  durableReplays: essential(FLAG, false),
+  schema: when("the name of a schema, such as 'idempotency'", isName),
+  durableReplays: FLAG,
 };
 
 export const SCHEMA_ONLY: { schema: Rule } = { schema: RULES.schema };

@@ -6,7 +6,7 @@ import { InvalidArgumentError } from '../database/errors.js';
 import { isPrisma, type PrismaClientLike, prismaQuery } from '../database/prisma.js';
 import { translateCall } from '../database/server-errors.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
-import { INVALID, numeric, readOptions, readValue, type Rule, type Rules, toNumber, when } from './option-rules.js';
+import { numeric, readOptions, readValue, type Rules, toNumber, when } from './option-rules.js';
 import { SCHEMA_ONLY } from './options.js';
 
 /** The settings of a contract, with their names in the database. `null` restores a setting's default. */
@@ -26,11 +26,7 @@ export interface ContractSettings {
 
 const INTERVALS = ['retention', 'tombstone_retention', 'retry_window', 'lease', 'repeatable_for', 'wait_timeout'];
 /** The database reads a number without a unit as seconds, and drivers do not show its warning. */
-const INTERVAL: Rule = {
-  ...when("an interval with a unit, such as '7 days' or '30 seconds'", (value) => !(toNumber(value) > 0)),
-  // A smaller number probably means days or hours, and keys would be purged before their retries.
-  tolerate: (value) => (toNumber(value) >= 3600 ? `${toNumber(value)} seconds` : INVALID),
-};
+const INTERVAL = when("an interval with a unit, such as '7 days' or '30 seconds'", (value) => !(toNumber(value) > 0));
 
 /**
  * Creates an operation's contract, or changes the named settings of an existing one. Call it in a migration, as the
@@ -56,7 +52,7 @@ export async function configureOperation<Tx = ClientBase>(
 
 /**
  * Sets an operation's retention, such as `'7 days'`; `null` keeps its keys indefinitely. The adapters' default operation
- * is `http:v1`. Throws `InvalidArgumentError` for an invalid interval, or for a number below 3600 without a unit. Commits,
+ * is `http:v1`. Throws `InvalidArgumentError` for an invalid interval, or for a number without a unit. Commits,
  * unless a transaction is already open.
  */
 export async function setRetention<Tx = ClientBase>(

@@ -8,24 +8,47 @@ type Decoder = (body: Buffer, options: object, done: (error: Error | null, resul
 
 const DECODERS = new Map<string, Decoder | undefined>([
   ['gzip', zlib.gunzip],
-  ['x-gzip', zlib.gunzip],
   ['deflate', zlib.inflate],
   ['br', zlib.brotliDecompress],
   ['zstd', (zlib as { zstdDecompress?: Decoder }).zstdDecompress], // Node.js 22.15 and later.
 ]);
-const DESCRIBES_ENCODED_BODY = new Set(['content-encoding', 'content-digest', 'content-md5', 'repr-digest', 'etag']);
+const DESCRIBES_ENCODED_BODY = new Set([
+  'content-encoding',
+  'content-digest',
+  'content-md5',
+  'digest',
+  'repr-digest',
+  'etag',
+]);
 
 const split = (list: string, separator: string) => list.split(separator).map((item) => item.trim().toLowerCase());
 
-/** Whether the header lists the coding, or else `*`, with a weight other than q=0. */
-function accepts(acceptEncoding: string, coding: string): boolean {
-  const entries = split(acceptEncoding, ',').map((entry) => split(entry, ';'));
-  const entry = entries.find(([name]) => name === coding) ?? entries.find(([name]) => name === '*');
-  return entry !== undefined && !entry.some((parameter) => /^q=0(\.0*)?$/.test(parameter));
+const canonical = (coding: string) => (coding === 'x-gzip' ? 'gzip' : coding);
+
+/** Whether a parameter is a weight that is not above zero, or that is unreadable. */
+function isZeroWeight(parameter: string): boolean {
+  const [name, value = ''] = split(parameter, '=');
+  return name === 'q' && !(/^[\d.]+$/.test(value) && Number(value) > 0);
 }
 
-/** Decodes a replay that the client would not accept. Throws `NotAcceptableError` if that fails within `maxBytes`. */
-export async function acceptable(response: HttpResponse, acceptEncoding = '', maxBytes: number): Promise<HttpResponse> {
+/** Whether the header lists the coding, or else `*`, and never with a weight of zero. */
+function accepts(acceptEncoding: string, coding: string): boolean {
+  const entries = split(acceptEncoding, ',').map((entry) => split(entry, ';'));
+  const named = entries.filter(([name]) => canonical(name) === canonical(coding));
+  const deciding = named.length ? named : entries.filter(([name]) => name === '*');
+  return deciding.length > 0 && !deciding.some(([, ...parameters]) => parameters.some(isZeroWeight));
+}
+
+/**
+ * Decodes a replay that the client would not accept. Throws `NotAcceptableError` if that fails within `maxBytes`. A
+ * client that sends no header accepts any coding, but rarely decodes one, so it gets the stored body only in that case.
+ */
+export async function acceptable(
+  response: HttpResponse,
+  acceptEncoding: string | undefined,
+  maxBytes: number,
+): Promise<HttpResponse> {
+  if (acceptEncoding === undefined) return acceptable(response, '', maxBytes).catch(() => response);
   const codings = response.headers
     .flatMap(([name, value]) => (name === 'content-encoding' ? split(value, ',') : []))
     .filter((coding) => coding && coding !== 'identity');
@@ -33,7 +56,7 @@ export async function acceptable(response: HttpResponse, acceptEncoding = '', ma
   const message = `the stored response is encoded with ${codings.join(', ')}; add that to the Accept-Encoding header`;
   let { body } = response;
   for (const coding of codings.reverse()) {
-    const decode = DECODERS.get(coding);
+    const decode = DECODERS.get(canonical(coding));
     if (!decode) throw new NotAcceptableError(message);
     try {
       body = await promisify(decode)(body, Number.isFinite(maxBytes) ? { maxOutputLength: maxBytes } : {});

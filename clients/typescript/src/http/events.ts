@@ -45,7 +45,7 @@ export class Report {
     const onOutcome = this.#onOutcome;
     if (!onOutcome) return;
     this.#onOutcome = undefined;
-    const { operation = DEFAULT_OPERATION, mode = 'transaction' } = this.#options;
+    const { operation = DEFAULT_OPERATION, mode } = this.#options;
     const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode });
     call().catch(this.log).catch(ignore); // The application's log function has failed too.
   }

@@ -1,22 +1,41 @@
 // Runs a NestJS route in the transaction that stores its key.
 import { Observable, type Subscriber } from 'rxjs';
 import { ResponseNotStoredError } from '../database/errors.js';
+import { type ErrorContext, errorContext } from '../database/shared-transaction/pool.js';
 import type { RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
-import type { Reply } from '../node/response.js';
+import { rawResponse, type Reply } from '../node/response.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import type { HeldResponse } from '../node/transaction/held-response.js';
 import { TransactionRoute } from '../transaction/route.js';
 import type { Context, Next } from './types.js';
 
+const FILTERS = Symbol('context of exception filters');
+
+type Filtered = { [FILTERS]?: ErrorContext };
+
+/** Whether any route can keep its transaction open for an exception filter. */
+let waitsForFilters = false;
+
+/**
+ * Runs the rest of a request in a context that an error can later complete. NestJS calls exception filters in the
+ * context that precedes all interceptors, where their queries would need a second connection.
+ */
+export function withFilterContext(request: object, next: () => void): void {
+  if (waitsForFilters) errorContext.run(((request as Filtered)[FILTERS] = {}), next);
+  else next();
+}
+
 /** Returns an interceptor function that runs the handler in the request's transaction, or sends a replay. */
 export function inTransaction<Request extends object>(options: RouteOptions<Request>) {
   const route = new TransactionRoute(options);
+  waitsForFilters ||= route.settings.clientErrors === 'keep';
   return (context: Context, next: Next): Observable<unknown> => {
     const reply = context.switchToHttp().getResponse() as Reply;
     const exchange = new NodeExchange(context.switchToHttp().getRequest() as Request, reply);
     if (route.bypasses(exchange)) return next.handle();
 
+    const filters = (rawResponse(reply).req as Filtered)[FILTERS] ?? {};
     return new Observable((subscriber) => {
       exchange.caller = subscriber;
       void exchange.serve(route, {
@@ -35,7 +54,11 @@ export function inTransaction<Request extends object>(options: RouteOptions<Requ
               run.enterHooks(() => subscriber.complete());
             },
             error(error: unknown) {
-              if (run.cancelled || !raise(error, () => subscriber.error(error))) route.logOf(exchange)(error);
+              const render = () => {
+                filters.pool = run.errorQueries;
+                subscriber.error(error);
+              };
+              if (run.cancelled || !raise(error, render)) route.logOf(exchange)(error);
             },
           });
         },
@@ -52,7 +75,7 @@ export function inTransaction<Request extends object>(options: RouteOptions<Requ
 }
 
 /** Lets outer interceptors see the end of a request whose response was sent. NestJS's own response is then ignored. */
-export function finish(subscriber: Subscriber<unknown>, held: HeldResponse): void {
+function finish(subscriber: Subscriber<unknown>, held: HeldResponse): void {
   if (subscriber.closed) return;
   held.mute();
   subscriber.next(undefined);

@@ -9,6 +9,7 @@ export type Entry =
   | 'a-scope-is-rejected'
   | 'a-key-or-message-id-is-rejected'
   | 'a-handler-cannot-run-in-the-transaction'
+  | 'a-4xx-response-follows-a-write'
   | 'a-write-bypasses-the-transaction'
   | 'a-lock-ends-before-the-commit'
   | 'concurrent-requests-can-stall'

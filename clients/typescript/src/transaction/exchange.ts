@@ -1,6 +1,7 @@
 // The interface between an adapter and a route in transaction mode.
 import type { HttpResponse } from '../http/response.js';
 import type { Incoming } from '../http/route.js';
+import type { Log } from '../support/warnings.js';
 import type { Run } from './run.js';
 
 export interface Exchange<Request> extends Incoming<Request> {
@@ -12,7 +13,7 @@ export interface Exchange<Request> extends Incoming<Request> {
    * Set if an error is passed to the framework after writes were rolled back. The adapter calls it with the status that
    * the framework chooses, and sends the result instead if there is one.
    */
-  reviewErrorStatus?: (status: number) => HttpResponse | undefined;
+  reviewErrorStatus?: (status: number, log?: Log) => HttpResponse | undefined;
   /**
    * Calls `listener` with the status that the framework chooses for the error that `serve` is about to throw, or without
    * one if that is not visible.
