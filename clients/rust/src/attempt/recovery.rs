@@ -147,7 +147,7 @@ pub async fn recover_attempts<F: Future<Output = Result<Verdict, BoxError>>>(
                 Err(NoVerdict::Failed(cause)) => {
                     let message = format!("could not reconcile an attempt: {}", describe(key));
                     let cause = quote(&cause.to_string());
-                    tracing::error!(target: "pg_idempotency::axum::attempt::recover", "{message} error={cause}");
+                    tracing::error!("{message} error={cause}");
                     counts.failed += 1;
                 }
                 Err(NoVerdict::Fatal(error)) => return Err(error),

@@ -22,7 +22,7 @@ impl Entry {
     fn warn(&self, reason: &str) {
         if !self.warned.swap(true, Relaxed) {
             let (key, reason) = (describe(&self.key), quote(reason));
-            tracing::warn!(target: "pg_idempotency::running", "idempotency key has no outcome: {key} reason={reason}");
+            tracing::warn!("idempotency key has no outcome: {key} reason={reason}");
         }
     }
 }

@@ -150,7 +150,7 @@ impl Drop for Pending {
         let event = OutcomeEvent { outcome, operation: self.operation.clone(), scope, key, mode: self.mode };
         let _entered = self.span.enter();
         if catch_unwind(AssertUnwindSafe(|| (self.callback)(&event))).is_err() {
-            tracing::error!(target: "pg_idempotency::axum::event", "on_outcome panicked; the request is not affected");
+            tracing::error!("on_outcome panicked; the request is not affected");
         }
     }
 }

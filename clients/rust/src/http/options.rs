@@ -21,7 +21,6 @@ use super::mode::Mode;
 use super::scope::Scope;
 use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options, checks};
 
-const LOG: &str = "pg_idempotency::axum::config";
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
 pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub(crate) const DEFAULT_MAX_REQUEST_BYTES: usize = 16 << 20;
@@ -128,7 +127,7 @@ impl Config {
     pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &str) {
         let route = route.map_or("", MatchedPath::as_str);
         if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert((message.into(), route.into())) {
-            tracing::warn!(target: LOG, route, "{}", mistake.explain(message));
+            tracing::warn!(route, "{}", mistake.explain(message));
         }
     }
 
@@ -145,7 +144,7 @@ impl Config {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
         catch_unwind(AssertUnwindSafe(|| test(&response))).unwrap_or_else(|_| {
-            tracing::error!(target: LOG, "is_failure panicked, so the response counts as a failure");
+            tracing::error!("is_failure panicked, so the response counts as a failure");
             true
         })
     }

@@ -19,7 +19,6 @@ pub(crate) struct ReadOnly;
 pub(crate) struct FinalUnknown;
 
 const SHOULD_RETRY: HeaderName = HeaderName::from_static("stripe-should-retry");
-const LOG: &str = "pg_idempotency::axum::response";
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 impl IntoResponse for Error {
@@ -27,9 +26,9 @@ impl IntoResponse for Error {
         let status = status_code(self.http_status());
         let error: &dyn std::error::Error = &self;
         if status.is_server_error() {
-            tracing::error!(target: LOG, error, reason = self.reason(), "could not complete the request");
+            tracing::error!(error, reason = self.reason(), "could not complete the request");
         } else if matches!(self, Self::InvalidArgument(_)) && error.source().is_some() {
-            tracing::warn!(target: LOG, error, "rejected a value in the request");
+            tracing::warn!(error, "rejected a value in the request");
         }
         if self.reason().is_none() {
             return (status, Rollback, ()).into_response();

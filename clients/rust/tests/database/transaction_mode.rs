@@ -84,7 +84,7 @@ async fn writes_around_the_key_are_noticed() {
         let layer = IdempotencyLayer::new(database.pool.clone(), scope).mode(mode);
         assert_eq!(send(&app(late, layer), request()).await.status, 200);
     }
-    assert_eq!(log.count("WARN pg_idempotency::axum::config: an idempotency key was ignored"), 2);
+    assert_eq!(log.count("WARN pg_idempotency::http::options: an idempotency key was ignored"), 2);
     database.take_orders().await;
 
     let retry = middleware::from_fn(async |request: Request, next: Next| {
