@@ -71,8 +71,7 @@ impl CurrentAttempt {
 
     /// Returns true if the outcome of an earlier run is unknown, so the provider may have acted. It is false on the
     /// first run, after [`not_performed`](Self::not_performed) in every earlier run, and after
-    /// [`RunAgain`](crate::axum::Resolution::RunAgain). With a database of version 0.5.0, it is true on every later
-    /// run.
+    /// [`RunAgain`](crate::axum::Resolution::RunAgain).
     ///
     /// Such a run must find out what the earlier call did. **Its 4xx response, other than 408, makes the key `unknown`**
     /// and is replaced with 409 `outcome_unknown`, unless it calls [`provider_responded`](Self::provider_responded)

@@ -83,7 +83,7 @@ pub struct RecoveryCounts {
 ///
 /// | Error | Cause |
 /// |---|---|
-/// | [`Error::Configuration`] | The operation or an option is invalid, or the database is older than version 0.6.0 |
+/// | [`Error::Configuration`] | The operation or an option is invalid, or the installation is missing or too old |
 /// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx` |
 /// | [`Error::Scope`] or [`Error::Database`] | The role lacks `operate` access |
 /// | [`Error::Unavailable`] | The connection was lost. The verdicts until then are committed |

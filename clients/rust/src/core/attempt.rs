@@ -34,8 +34,7 @@ impl Attempt {
     }
 
     /// Returns true if the outcome of an earlier run is unknown, so the provider may have acted. It is false on the
-    /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`. With a database
-    /// of version 0.5.0, it is true on every later run.
+    /// first run, after [`Failure::not_performed`] in every earlier run, and after the verdict `retry`.
     ///
     /// If it is true, **return only the provider's own refusal**. A refusal from your checks would be stored as final,
     /// and hide what the earlier run did.

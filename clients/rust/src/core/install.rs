@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sqlx::{AssertSqlSafe, Executor, PgPool};
 
-use crate::database::{Detail, Error, Options, checks, statements};
+use crate::database::{Detail, Error, Mistake, Options, checks, statements};
 
 /// In the repository this file is a symbolic link to the generated edition. `cargo package` copies its target.
 const EDITION: &str = include_str!("../idempotency.sql");
@@ -43,7 +43,7 @@ pub fn install_sql(schema: &str) -> String {
 }
 
 /// Creates the contract of `operation`, or changes the named settings of an existing one. The pool's role must own the
-/// tables in `schema`. It needs version 0.3.0 or later in the database, and 0.7.0 for `reconcile`.
+/// tables in `schema`.
 ///
 /// `settings` is a JSON object with the settings of the SQL function `configure_operation`. An interval is a string
 /// with a unit, and null restores a default.
@@ -69,6 +69,6 @@ pub async fn configure_operation(
         .map_err(|error| Error::Configuration(Detail::caused("the settings cannot be converted to JSON", error)))?;
     let options = Options { schema: schema.into(), ..Options::default() };
     let call = statements::select(&options, "1", "configure_operation", "$1, $2::jsonb").bind(operation).bind(settings);
-    statements::fetch_pooled(pool, call).await.map_err(|error| statements::if_not_installed(&options, error))?;
+    statements::fetch_pooled(pool, call).await.map_err(|error| Mistake::if_not_installed(schema, error))?;
     Ok(())
 }

@@ -82,13 +82,7 @@ pub(crate) async fn list(
         .bind(i32::from(PAGE_ROWS))
         .bind(after.map(|key| &key.scope))
         .bind(after.map(|key| &key.key));
-    statements::fetch_pooled(pool, statement).await.map_err(|error| {
-        let message = format!(
-            "recover_attempts needs version 0.6.0 or later of the database objects in schema \"{}\"; update them",
-            options.schema
-        );
-        Mistake::if_not_installed(error, &message)
-    })
+    statements::fetch_pooled(pool, statement).await.map_err(|error| Mistake::if_not_installed(&options.schema, error))
 }
 
 /// Whether the attempt is now finished or in progress. It may have been listed long ago.

@@ -17,7 +17,6 @@ const INVALID_VALUE: [&str; 12] =
 const TEMPORARY: [&str; 8] = ["08", "57P", "25P03", "40001", "40P01", "55P03", "53300", "25006"];
 /// The temporary failures in which the server cannot be reached.
 const OUTAGE: [&str; 3] = ["08", "57P", "53300"];
-pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
 
 macro_rules! reasons {
     ($($(#[$documentation:meta])+ $variant:ident = $reason:literal, $status:literal;)+) => {
@@ -261,7 +260,6 @@ impl Error {
     /// Returns the paths that a mismatch lists, in the format of docs/reference-errors.md#differing-paths.
     pub(crate) fn differing_paths(&self) -> Option<Vec<&str>> {
         let detail = reported(self.cause()?)?.detail()?;
-        // This wording is frozen, because released packages parse it.
         let list = detail.strip_prefix("Reason: idempotency_request_mismatch. Differing paths: ")?.strip_suffix('.')?;
         let (mut rest, mut paths) = (list.strip_suffix(", and possibly more").unwrap_or(list), Vec::new());
         while let Some(end) = [", /", ", …", ", ..."].iter().filter_map(|separator| rest.find(separator)).min() {
@@ -279,7 +277,6 @@ pub(super) fn reported(error: &sqlx::Error) -> Option<&PgDatabaseError> {
 
 /// Returns the error's reason. Citus drops the constraint name of a worker's error, so DETAIL repeats the reason.
 fn server_reason(reported: &PgDatabaseError) -> Option<&str> {
-    // Parses a frozen wording: every release of the database objects must keep this prefix of DETAIL.
     reported.constraint().or_else(|| Some(reported.detail()?.strip_prefix("Reason: ")?.split_once('.')?.0))
 }
 

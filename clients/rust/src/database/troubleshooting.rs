@@ -2,9 +2,10 @@
 
 use sqlx::postgres::PgErrorPosition;
 
-use super::errors::{Detail, Error, UNDEFINED_FUNCTION, reported};
+use super::errors::{Detail, Error, reported};
 
 const UNDEFINED_SCHEMA: &str = "3F000";
+const UNDEFINED_FUNCTION: &str = "42883";
 
 /// The anchor of an entry.
 #[derive(Clone, Copy)]
@@ -34,12 +35,17 @@ impl Mistake {
         Error::ResponseNotStored(Detail::new(self.explain(message)))
     }
 
-    /// Converts `error`, with `message` if the statement's own function or schema does not exist.
-    pub fn if_not_installed(error: sqlx::Error, message: &str) -> Error {
+    /// Converts `error`, and names the remedy if the statement's own function or schema does not exist.
+    pub fn if_not_installed(schema: &str, error: sqlx::Error) -> Error {
         // An error in a trigger that the statement fires has no position in the statement.
         match reported(&error).map(|reported| (reported.code(), reported.position())) {
             Some((UNDEFINED_SCHEMA | UNDEFINED_FUNCTION, Some(PgErrorPosition::Original(_)))) => {
-                Error::Configuration(Detail::caused(Self::NOT_INSTALLED.explain(message), error))
+                let message = format!(
+                    "\"idempotency\" is not installed in schema \"{schema}\", or is older than 0.9.0; call \
+                     pg_idempotency::install or run install_sql in a migration, update the extension with ALTER \
+                     EXTENSION idempotency UPDATE, or pass the schema of an existing installation to schema()"
+                );
+                Error::Configuration(Detail::caused(Self::NOT_INSTALLED.explain(&message), error))
             }
             _ => error.into(),
         }

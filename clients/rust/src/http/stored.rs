@@ -74,8 +74,7 @@ pub(crate) fn completion(response: &response::Parts, body: &[u8]) -> Completion<
         .http_status(response.status.as_u16())
 }
 
-/// Returns the 410 response that is stored in place of one that is not kept. It has the ordinary stored form, so that
-/// every release replays it.
+/// Returns the 410 response that is stored in place of one that is not kept.
 pub(crate) fn marker(status: u16) -> Completion<StoredResponse> {
     let message = format!("the request ended with status {status}, and its response was not stored");
     let body = BASE64_STANDARD.encode(problem(&Error::Gone(Detail::new(message))));
@@ -93,13 +92,8 @@ fn reports_gone(body: &[u8]) -> bool {
 
 /// Fails if the contract calls the status transient, which storing the marker would not reveal. To find out, it stores
 /// a placeholder response with that status, and rolls that back.
-pub(crate) async fn check_status(
-    connection: &mut PgConnection,
-    key: &Key,
-    token: Option<&str>,
-    status: u16,
-) -> Result<(), Error> {
-    let statement = statements::finish(key, "state", &Completion::new("0".into()).http_status(status), token);
+pub(crate) async fn check_status(connection: &mut PgConnection, key: &Key, status: u16) -> Result<(), Error> {
+    let statement = statements::finish(key, "state", &Completion::new("0".into()).http_status(status), None);
     // Detects an aborted transaction first. Creating a savepoint would fail there, and sqlx would then end the
     // transaction.
     connection.execute("SELECT").await?;

@@ -1,10 +1,13 @@
 //! The installer, and calls without an installation. tests/clients/installer tests the rules that all packages share.
 
-use pg_idempotency::{Error, Message, attempt, configure_operation, consume, install, install_sql, once};
-use serde_json::json;
-use sqlx::{AssertSqlSafe, Executor, PgConnection};
+use std::time::Duration;
 
-use crate::support::{Database, key};
+use pg_idempotency::axum::{Verdict, recover_attempts};
+use pg_idempotency::{Completion, Error, Message, attempt, configure_operation, consume, install, install_sql, once};
+use serde_json::json;
+use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool};
+
+use crate::support::{Database, Log, app, key, keyed, send};
 
 const NEWER: &str = "CREATE OR REPLACE FUNCTION newer.idempotency_sql_version() RETURNS text RETURN '99.0.0'";
 const AUDIT: &str = "
@@ -58,6 +61,55 @@ async fn missing_installation_names_the_installer() {
             assert!(error.to_string().contains("pg_idempotency::install"), "{error}");
         }
     }
+}
+
+#[tokio::test]
+async fn outdated_installation_names_the_update_before_any_work() {
+    let (database, (log, _guard)) = (Database::outdated(1).await, Log::capture());
+    let (pool, update) = (&database.pool, "older than 0.9.0; call pg_idempotency::install");
+    let decide = async |_| Ok(Verdict::NotYet);
+    for error in [
+        attempt(pool, key("k"), &(), async |_| -> Result<(), _> { panic!("called") }, async |_, _| Ok(()))
+            .await
+            .unwrap_err(),
+        recover_attempts(pool, "charge:v1", decide, Duration::ZERO, Default::default()).await.unwrap_err(),
+    ] {
+        assert!(matches!(error, Error::Configuration(_)) && error.to_string().contains(update), "{error:?}");
+    }
+    let route = app(async || -> () { panic!("the handler ran") }, database.attempt_layer());
+    assert_eq!(send(&route, keyed("k")).await.problem(), (500, "configuration".into()));
+    assert_eq!(log.count(update), 1);
+}
+
+/// Returns a pool of a new role that has `use` access.
+async fn granted_pool(database: &Database) -> PgPool {
+    let role = database.text("current_database()").await;
+    let create = format!(
+        "CREATE ROLE {role}; GRANT USAGE ON SCHEMA idempotency TO {role};
+         SELECT idempotency.grant_idempotency('{role}', 'use', scopes => '{{*}}')"
+    );
+    database.observer.execute(AssertSqlSafe(create)).await.unwrap();
+    PgPool::connect_lazy_with((*database.pool.connect_options()).clone().options([("role", role)]))
+}
+
+#[tokio::test]
+async fn role_from_before_an_update_can_end_a_failed_attempt() {
+    let database = Database::outdated(1).await;
+    let pool = granted_pool(&database).await;
+    install(&database.pool, "idempotency").await.unwrap();
+    attempt(&pool, key("k"), &(), async |_| Err::<(), _>("timeout".into()), async |_, _| Ok(())).await.unwrap_err();
+    assert_eq!(database.text("SELECT state FROM idempotency.idempotency_record").await, "unknown");
+}
+
+#[tokio::test]
+async fn role_that_could_not_store_a_refusal_does_not_call_the_provider() {
+    let database = Database::new(1).await;
+    let (pool, role) = (granted_pool(&database).await, database.text("current_database()").await);
+    let revoke = format!("REVOKE ALL ON FUNCTION idempotency.fail_attempt FROM {role}");
+    database.observer.execute(AssertSqlSafe(revoke)).await.unwrap();
+    let call = async |_| -> Result<Completion<()>, _> { panic!("called") };
+    let error = attempt(&pool, key("k"), &(), call, async |_, _| Ok(())).await.unwrap_err();
+    assert!(error.to_string().contains("fail_attempt"), "{error:?}");
 }
 
 #[tokio::test]

@@ -307,7 +307,4 @@ async fn wrong_setups_are_errors() {
             Err(error) => assert!(access == "use" && format!("{error:?}").contains("42501"), "{error:?}"),
         }
     }
-
-    let error = recover(&Database::legacy(1).await.pool, forbidden).await.unwrap_err();
-    assert!(matches!(error, Error::Configuration(_)) && error.to_string().contains("0.6.0"), "{error:?}");
 }

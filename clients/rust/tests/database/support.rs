@@ -43,12 +43,9 @@ impl Database {
         Self::connect(connections, &create_database(template.await).await)
     }
 
-    /// With the SQL edition of release 0.5.0.
-    pub async fn legacy(connections: u32) -> Self {
-        Self::released(connections, include_str!("../../../../tests/upgrade/0.5.0/hosted.sql")).await
-    }
-
-    pub async fn released(connections: u32, edition: &str) -> Self {
+    /// With the SQL edition of a release that is too old for the crate.
+    pub async fn outdated(connections: u32) -> Self {
+        let edition = include_str!("../../../../tests/upgrade/0.5.0/hosted.sql");
         Self::connect(connections, &create_installed(format!("SET LOCAL search_path = idempotency; {edition}")).await)
     }
 

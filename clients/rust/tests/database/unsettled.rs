@@ -118,10 +118,6 @@ async fn handler_does_not_run_if_earlier_runs_cannot_be_read() {
     for key in ["k", "core"] {
         assert_eq!(database.settled("repeatable:v1", key).await, "released");
     }
-
-    // As in a session that still has the library of 0.5.0.
-    database.observer.execute("DROP FUNCTION idempotency.attempt_may_have_acted").await.unwrap();
-    assert_eq!(run(&app, "k", "201").await.body, "true");
 }
 
 #[tokio::test]
@@ -166,12 +162,13 @@ async fn canceled_call_ends_at_once_unless_it_has_a_task() {
     assert_eq!((log.count(r#"key="dropped" reason="the call was canceled"#), log.count(NO_OUTCOME)), (2, 2));
 }
 
-/// Produces each ordinary outcome. Returns `may_have_acted` after a release, and the number of failed transactions.
-async fn ordinary_outcomes(database: Database) -> (bool, i64) {
+#[tokio::test]
+async fn ordinary_outcomes_cause_no_error_in_the_server() {
+    let database = Database::new(1).await;
     database.observer.execute(TRANSIENT).await.unwrap();
     let default = planned(database.attempt_layer());
     run(&default, "freed", "429 not_performed").await;
-    let after_freed = run(&default, "freed", "201").await.body == "true";
+    assert_eq!(run(&default, "freed", "201").await.body, "false");
     database.text("idempotency.begin_attempt('ada', 'charge:v1', 'twice', 'null', '1 hour')").await;
     let key = Key::new("ada", "charge:v1", "twice");
     let second = attempt(&database.pool, key, &(), async |_| Ok(()), async |_, _| Ok(())).await;
@@ -202,7 +199,7 @@ async fn ordinary_outcomes(database: Database) -> (bool, i64) {
         assert!(matches!(transient, Error::TransientStatus(_)) && transient.response::<()>().is_some());
         assert_eq!(database.settled(operation, "transient").await, failed);
         assert_eq!(call("transient", Ok(Completion::new(()))).await.is_ok(), failed == "released");
-        assert_eq!(*seen.lock().unwrap(), [false, after_freed, false, true][..3 + usize::from(failed == "released")]);
+        assert_eq!(*seen.lock().unwrap(), [false, false, false, true][..3 + usize::from(failed == "released")]);
     }
 
     // A session reports its statistics when it ends.
@@ -213,72 +210,17 @@ async fn ordinary_outcomes(database: Database) -> (bool, i64) {
     while sessions().fetch_one(&mut server).await.unwrap() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let rollbacks = sqlx::query_scalar("SELECT xact_rollback FROM pg_stat_database WHERE datname = $1").bind(&name);
-    (after_freed, rollbacks.fetch_one(&mut server).await.unwrap())
-}
-
-#[tokio::test]
-async fn ordinary_outcomes_cause_no_error_in_the_server() {
-    assert_eq!(ordinary_outcomes(Database::new(1).await).await, (false, 0));
-}
-
-#[tokio::test]
-async fn database_of_0_5_0_has_the_same_outcomes() {
-    let (after_freed, errors) = ordinary_outcomes(Database::legacy(1).await).await;
-    assert!(after_freed && errors > 0);
-}
-
-#[tokio::test]
-async fn database_of_0_6_0_has_the_same_outcomes_and_no_error() {
-    let database = Database::released(1, include_str!("../../../../tests/upgrade/0.6.0/hosted.sql")).await;
-    assert_eq!(ordinary_outcomes(database).await, (false, 0));
-}
-
-#[tokio::test]
-async fn ordinary_attempt_does_not_check_the_version() {
-    let database = Database::new(1).await;
-    let pool = &database.pool;
-    let app = planned(database.attempt_layer().attempt_pool(pool.clone()).store_body(false));
-    let prepared = async |name: &str| -> bool {
-        let query = "SELECT bool_or(strpos(statement, $1) > 0) FROM pg_prepared_statements";
-        sqlx::query_scalar(query).bind(name).fetch_one(pool).await.unwrap()
-    };
-    for _ in ["first request", "replay"] {
-        run(&app, "k", "201").await;
-        attempt(pool, Key::new("ada", "charge:v1", "k"), &(), async |_| Ok(()), async |_, _| Ok(())).await.unwrap();
-    }
-    assert_eq!((prepared("begin_attempt").await, prepared("to_regproc").await), (true, false));
-    run(&app, "failed", "500").await;
-    assert!(prepared("to_regproc").await);
-}
-
-#[tokio::test]
-async fn update_is_noticed_without_a_restart() {
-    let database = Database::new(1).await;
-    let app = planned(database.attempt_layer());
-    for (rename, may_have_acted) in [
-        ("ALTER FUNCTION idempotency.fail_attempt RENAME TO hidden", "true"),
-        ("ALTER FUNCTION idempotency.hidden RENAME TO fail_attempt", "false"),
-    ] {
-        database.observer.execute(rename).await.unwrap();
-        run(&app, may_have_acted, "429 not_performed").await;
-        assert_eq!(run(&app, may_have_acted, "201").await.body, may_have_acted);
-    }
+    let rollbacks = sqlx::query_scalar::<_, i64>("SELECT xact_rollback FROM pg_stat_database WHERE datname = $1");
+    assert_eq!(rollbacks.bind(&name).fetch_one(&mut server).await.unwrap(), 0);
 }
 
 #[tokio::test]
 async fn only_unknown_keys_and_repeated_runs_read_the_contract() {
     let database = Database::new(1).await;
-    let replace = async |condition: &str| {
-        let sql = format!(
-            "DROP FUNCTION IF EXISTS idempotency.needs_reconciliation;
-             CREATE FUNCTION idempotency.needs_reconciliation(text) RETURNS bool
-                 LANGUAGE plpgsql AS 'BEGIN RAISE {condition}; END'"
-        );
-        database.observer.execute(sqlx::AssertSqlSafe(sql)).await.unwrap();
-    };
-    database.observer.execute("ALTER FUNCTION idempotency.needs_reconciliation RENAME TO hidden").await.unwrap();
-    replace("serialization_failure").await;
+    let replace = "ALTER FUNCTION idempotency.needs_reconciliation RENAME TO hidden;
+        CREATE FUNCTION idempotency.needs_reconciliation(text) RETURNS bool
+            LANGUAGE plpgsql AS 'BEGIN RAISE serialization_failure; END'";
+    database.observer.execute(replace).await.unwrap();
     let apps = ["mail:v1", "repeatable:v1"].map(|operation| planned(database.attempt_layer().operation(operation)));
     for app in &apps {
         for (key, plan, status) in [("a", "201", 201), ("a", "201", 201), ("b", "502", 502), ("b", "201", 503)] {
@@ -286,12 +228,6 @@ async fn only_unknown_keys_and_repeated_runs_read_the_contract() {
         }
     }
     assert_eq!(database.settled("repeatable:v1", "b").await, "released");
-
-    // As in a session that still has an older library.
-    replace("undefined_function").await;
-    for app in &apps {
-        assert_eq!(run(app, "b", "402").await.problem(), (409, "outcome_unknown".into()));
-    }
 }
 
 #[tokio::test]
