@@ -8,6 +8,9 @@ use flate2::read::{MultiGzDecoder, ZlibDecoder};
 
 use crate::database::{Detail, Error};
 
+/// The headers that describe the encoded body, and are wrong for the decoded one.
+const ENCODED_HEADERS: [&str; 6] =
+    ["content-encoding", "content-digest", "content-md5", "digest", "etag", "repr-digest"];
 /// Decoding this much takes well under a millisecond.
 const STEP_BYTES: u64 = 64 << 10;
 
@@ -29,7 +32,8 @@ pub(crate) fn codings(headers: &HeaderMap) -> Vec<String> {
     list(headers, &CONTENT_ENCODING).filter(|coding| coding != "identity").collect()
 }
 
-/// Returns the stored body, decoded and without its Content-Encoding if the request does not accept that.
+/// Returns the stored body, decoded if the request does not accept its codings. A request without `Accept-Encoding`
+/// accepts any coding, but such clients rarely decode one, so it gets the decoded body if possible.
 pub(crate) async fn make_acceptable(
     request: &HeaderMap,
     response: &mut HeaderMap,
@@ -40,38 +44,54 @@ pub(crate) async fn make_acceptable(
     if body.is_empty() || codings.iter().all(|coding| accepts(request, coding)) {
         return Ok(body);
     }
-    let message = format!("the stored response is encoded with {0}; send Accept-Encoding: {0}", codings.join(", "));
-    response.remove(CONTENT_ENCODING);
-    decode_all(&codings, body, limit).await.ok_or_else(|| Error::NotAcceptable(Detail::new(message)))
+    match decode_all(&codings, &body, limit).await {
+        Some(decoded) => {
+            for name in ENCODED_HEADERS {
+                response.remove(name);
+            }
+            Ok(decoded)
+        }
+        None if !request.contains_key(ACCEPT_ENCODING) => Ok(body),
+        None => Err(Error::NotAcceptable(Detail::new(format!(
+            "the stored response is encoded with {0}; send Accept-Encoding: {0}",
+            codings.join(", ")
+        )))),
+    }
 }
 
 /// Returns `None` if a coding is unknown, or the body is damaged or exceeds `limit` when decoded.
 ///
 /// This yields instead of using Tokio's blocking pool. A transaction can be waiting for the result, while requests that
 /// wait for its locks hold every thread of that pool.
-pub(crate) async fn decode_all(codings: &[String], mut body: Vec<u8>, limit: usize) -> Option<Vec<u8>> {
+pub(crate) async fn decode_all(codings: &[String], body: &[u8], limit: usize) -> Option<Vec<u8>> {
+    let mut body = body.to_vec();
     for coding in codings.iter().rev() {
         body = decode(coding, &body, limit).await?;
     }
     Some(body)
 }
 
-/// Returns true if the coding, or else `*`, has a weight above zero. A request without `Accept-Encoding` accepts no
-/// coding, because such clients rarely decode one.
+fn canonical(coding: &str) -> &str {
+    if coding == "x-gzip" { "gzip" } else { coding }
+}
+
+/// Returns true if every entry for the coding, or else every `*`, has a weight above zero.
 fn accepts(request: &HeaderMap, coding: &str) -> bool {
-    let weight_of = |wanted: &str| {
-        list(request, &ACCEPT_ENCODING).find_map(|item| {
-            let (name, weight) = item.split_once(';').unwrap_or((&item, ""));
-            let weight = weight.trim().strip_prefix("q=").and_then(|weight| weight.parse().ok());
-            (name.trim() == wanted).then_some(weight.unwrap_or(1.0_f32))
-        })
+    let is_accepted = |wanted: &str| {
+        let entries = list(request, &ACCEPT_ENCODING).filter_map(|entry| {
+            let mut parts = entry.split(';').map(str::trim);
+            let name = parts.next()?;
+            let mut weights = parts.filter_map(|it| it.strip_prefix('q')?.trim_start().strip_prefix('='));
+            (canonical(name) == wanted).then(|| weights.all(|it| it.trim().parse().is_ok_and(|q: f32| q > 0.0)))
+        });
+        entries.reduce(|all, entry| all && entry)
     };
-    weight_of(coding).or_else(|| weight_of("*")).is_some_and(|weight| weight > 0.0)
+    is_accepted(canonical(coding)).or_else(|| is_accepted("*")).unwrap_or(false)
 }
 
 async fn decode(coding: &str, body: &[u8], limit: usize) -> Option<Vec<u8>> {
-    let mut decoder: Box<dyn Read + Send> = match coding {
-        "gzip" | "x-gzip" => Box::new(MultiGzDecoder::new(body)),
+    let mut decoder: Box<dyn Read + Send> = match canonical(coding) {
+        "gzip" => Box::new(MultiGzDecoder::new(body)),
         "deflate" => Box::new(ZlibDecoder::new(body)),
         _ => return None,
     };

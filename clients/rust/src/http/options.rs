@@ -137,7 +137,7 @@ impl Config {
         let mut response = Response::from_parts(head.clone(), body.clone());
         let codings = encoding::codings(&head.headers);
         if !codings.is_empty()
-            && let Some(decoded) = encoding::decode_all(&codings, body.to_vec(), self.max_response_bytes).await
+            && let Some(decoded) = encoding::decode_all(&codings, body, self.max_response_bytes).await
         {
             *response.body_mut() = decoded.into();
             response.headers_mut().remove(CONTENT_ENCODING);
