@@ -21,7 +21,7 @@ mkdir -p "$work/shop/src"
 cd "$work/shop"
 cat >src/main.rs <<'RUST'
 use axum::{Router, routing::post};
-use pg_idempotency::axum::{IdempotencyLayer, Tx};
+use pg_idempotency::axum::{IdempotencyLayer, Mode, Tx};
 
 async fn create(mut tx: Tx) -> String {
     sqlx::query_scalar("SELECT gen_random_uuid()::text").fetch_one(&mut *tx).await.unwrap()
@@ -32,7 +32,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let schema = std::env::args().nth(1).unwrap();
     let pool = sqlx::PgPool::connect_with(Default::default()).await?;
     pg_idempotency::install(&pool, &schema).await?;
-    let app = Router::new().route("/", post(create)).route_layer(IdempotencyLayer::new(pool, |_| "ada").schema(schema));
+    let layer = IdempotencyLayer::new(pool, |_| "ada").mode(Mode::Transaction).schema(schema);
+    let app = Router::new().route("/", post(create)).route_layer(layer);
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
@@ -99,3 +100,8 @@ Path("src/lib.rs").write_text("\n".join(library))
 PYTHON
 grep -q 'struct Customer' src/lib.rs
 cargo check --quiet --all-targets --config "$root/.cargo/config.toml"
+
+# Without a mode, the same code must fail with a message that names both modes.
+sed -i 's/let orders = layer.mode(Mode::Transaction)/let orders = layer/' src/lib.rs
+errors=$(! cargo check --quiet --all-targets --config "$root/.cargo/config.toml" 2>&1)
+grep -q '^error.*has no mode.*Mode::Transaction.*Mode::Attempt' <<<"$errors"

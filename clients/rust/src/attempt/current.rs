@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 
 use crate::core::lease::Lease;
 use crate::database::{Error, Mistake};
-use crate::http::status::{self, Final};
+use crate::http::status;
 
 /// Extracts the attempt of a request in [attempt mode](crate::axum::Mode::Attempt).
 ///
@@ -109,7 +109,7 @@ impl CurrentAttempt {
     /// as final, and pays again with a new key. The replacement itself passes.
     pub(super) fn withhold(&self, status: StatusCode) -> bool {
         self.withholds_refusals
-            && status::effects(status).attempt == Final::UnlessWithheld
+            && status::is_rejection(status)
             && !self.provider_responded.load(Ordering::Relaxed)
             && self.withheld.set(status).is_ok()
     }

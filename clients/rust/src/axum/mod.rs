@@ -10,7 +10,7 @@ mod service;
 mod transaction;
 
 pub use keyed::Keyed;
-pub use layer::IdempotencyLayer;
+pub use layer::{IdempotencyLayer, NoMode};
 pub use router_layer::RouterLayer;
 pub use service::Idempotency;
 pub use transaction::Tx;

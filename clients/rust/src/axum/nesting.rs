@@ -19,13 +19,13 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -
     let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
     let holds_key = match (config.mode, outer.role) {
         (_, Role::Exempt) => return Ok(false),
-        (Some(Mode::Attempt), _) => attempt.is_some(),
+        (Mode::Attempt, _) => attempt.is_some(),
         (_, Role::Router) => takes_key(&request.method) && (config.required || config.key_source.is_present(request)),
-        // Released programs rely on the inner layer here, and their stored keys have its scope and operation.
+        // The route's stored keys have the inner layer's scope and operation.
         _ => false,
     };
     let names = if role == Role::Exempt { vec!["exempt"] } else { differences(config, inner) };
-    let essential: Vec<_> = names.iter().copied().filter(|name| is_essential(name, inner)).collect();
+    let essential: Vec<_> = names.iter().copied().filter(|name| is_essential(name, config, inner)).collect();
     let message = |names: &[&str]| match names {
         ["exempt"] => EXEMPT.into(),
         _ => format!(
@@ -46,14 +46,17 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -
     Ok(holds_key)
 }
 
-/// Returns true if ignoring this option of the inner layer can misplace or repeat a write, or expose data.
-fn is_essential(name: &str, inner: &Config) -> bool {
+/// Returns true if ignoring this option of the inner layer can misplace, lose or repeat a write, or expose data.
+fn is_essential(name: &str, outer: &Config, inner: &Config) -> bool {
     match name {
         "exempt" | "mode" | "operation" | "store_body" | "fingerprint_secret" | "required" => true,
         // In attempt mode too, `Tx` comes from the layer that holds the key.
         "pool" => true,
         "scope_setting" => inner.scope_setting.is_some(),
         "isolation_level" => inner.isolation_level.is_some(),
+        // Without a key the inner layer applies, so the client could choose whether a 4xx keeps its writes. A route that
+        // rolls back every 4xx has no use for `Commit`, so the outer default suits it.
+        "rollback_client_errors" => (outer.rollback_client_errors, inner.rollback_client_errors) != (None, Some(true)),
         _ => false,
     }
 }
@@ -67,7 +70,7 @@ fn route(request: &Parts) -> &str {
 fn differences(outer: &Config, inner: &Config) -> Vec<&'static str> {
     let (outer_calls, inner_calls) = (&outer.options, &inner.options);
     let options = [
-        ("mode", (outer.mode == Some(Mode::Attempt)) != (inner.mode == Some(Mode::Attempt))),
+        ("mode", outer.mode != inner.mode),
         ("operation", outer.operation != inner.operation),
         ("store_body", outer.store_body != inner.store_body),
         ("fingerprint_secret", outer.fingerprint_secret != inner.fingerprint_secret),

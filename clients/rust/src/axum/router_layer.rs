@@ -1,11 +1,12 @@
 //! The layer for a whole router.
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use axum::http::request::Parts;
 
-use super::layer::IdempotencyLayer;
+use super::layer::{HasMode, IdempotencyLayer};
 use super::service::{Exemption, Idempotency};
 
 /// The layer for a whole router, which [`IdempotencyLayer::exempt`] creates. The [module](super#a-whole-router) has an
@@ -26,7 +27,7 @@ pub struct RouterLayer {
     exemption: Arc<Exemption>,
 }
 
-impl IdempotencyLayer {
+impl<M> IdempotencyLayer<M> {
     /// Turns this into the layer for [a whole router](super#a-whole-router), which ignores the key of each request that
     /// `test` selects. Call it after setting the options.
     ///
@@ -36,8 +37,11 @@ impl IdempotencyLayer {
     /// `test` runs when the request reaches the layer. Compare the extension
     /// [`MatchedPath`](axum::extract::MatchedPath), which is the route's pattern with the prefixes of all nested routers,
     /// such as `/users/{id}/tokens`. It is absent for a fallback, and outside a service from `nest_service`.
-    pub fn exempt(self, test: impl Fn(&Parts) -> bool + Send + Sync + 'static) -> RouterLayer {
-        RouterLayer { layer: self, exemption: Arc::new(test) }
+    pub fn exempt(self, test: impl Fn(&Parts) -> bool + Send + Sync + 'static) -> RouterLayer
+    where
+        M: HasMode,
+    {
+        RouterLayer { layer: IdempotencyLayer(self.0, PhantomData), exemption: Arc::new(test) }
     }
 }
 

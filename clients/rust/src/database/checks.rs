@@ -1,5 +1,4 @@
-//! The valid values of options, for the layer and the core functions. A value is rejected only if it cannot work or can
-//! repeat a write.
+//! The valid values of options, for the layer and the core functions.
 
 use std::time::Duration;
 
@@ -52,7 +51,10 @@ pub(crate) fn scope_setting(name: &str) -> Result<(), Error> {
     let is_identifier = |part: &str| {
         part.starts_with(is_letter) && part.chars().all(|it| is_letter(it) || it.is_ascii_digit() || it == '$')
     };
-    require(name.split('.').all(is_identifier), "scope_setting must be the name of a setting, such as \"app.tenant\"")
+    // Other built-in settings cannot hold a scope.
+    let is_built_in = ["role", "search_path", "application_name"].iter().any(|it| name.eq_ignore_ascii_case(it));
+    let is_custom = name.contains('.') && name.split('.').all(is_identifier);
+    require(is_built_in || is_custom, "scope_setting must be the name of a setting, such as \"app.tenant\"")
 }
 
 pub(crate) fn fingerprint_secret(secret: &[u8]) -> Result<(), Error> {

@@ -23,7 +23,7 @@ macro_rules! reasons {
         /// An error, by reason. If sqlx or a callback reported it, that error is its [`source`].
         ///
         /// `?` converts a [`sqlx::Error`]. With the feature `axum`, a handler can return this type: it becomes an
-        /// `application/problem+json` response and rolls back the request.
+        /// `application/problem+json` response, which rolls back the request like any other with its status.
         ///
         /// ```
         /// use pg_idempotency::Error;

@@ -35,6 +35,14 @@ const CAN_SET_READ_ONLY: &str = "CASE \
 const REQUIRE_NEW: &str = "SELECT pg_catalog.current_setting('a transaction is already open') \
     WHERE pg_catalog.transaction_timestamp() <> pg_catalog.statement_timestamp()";
 
+/// Looks for this transaction's write locks on tables other than the key's own. Rolling back a savepoint releases its
+/// locks, so these belong to writes that `COMMIT` would keep. Returns no row if the transaction has ended.
+const HAS_WRITTEN: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_locks AS l \
+    JOIN pg_catalog.pg_class AS c ON c.oid = coalesce(pg_catalog.pg_partition_root(l.relation), l.relation) \
+    WHERE l.pid = pg_catalog.pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock') \
+        AND c.relkind IN ('r', 'p', 'f') AND c.relname NOT IN ('idempotency_record', 'idempotency_late_transaction')) \
+    WHERE pg_catalog.current_setting('pg_idempotency.open', true) = 'on'";
+
 /// How long a rollback waits for a statement that the application has stopped waiting for.
 const STATEMENT_GRACE: Duration = Duration::from_millis(250);
 
@@ -150,6 +158,11 @@ impl<'a> Transaction<'a> {
         let reset = self.reset_statement();
         let check = format!("{reset} WHERE pg_catalog.current_setting('pg_idempotency.open', true) = 'on'");
         self.require_intact()?.fetch_optional(AssertSqlSafe(check)).await?.map(drop).ok_or_else(ended_early)
+    }
+
+    /// Asks whether application code has written. Fails if it has aborted or ended this outermost transaction.
+    pub async fn has_written(&mut self) -> Result<bool, Error> {
+        sqlx::query_scalar(HAS_WRITTEN).fetch_optional(self.require_intact()?).await?.ok_or_else(ended_early)
     }
 
     /// Makes the server close the connection at the next error after the transaction is aborted, such as that of a

@@ -27,7 +27,7 @@ pub struct OutcomeEvent {
     pub scope: Option<String>,
     /// `None` if the scope or the key is invalid. The client chooses it, so never use it as a metric's label.
     pub key: Option<String>,
-    /// [`Mode::Transaction`] for a layer without a mode.
+    /// The route's mode.
     pub mode: Mode,
 }
 

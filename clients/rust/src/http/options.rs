@@ -10,7 +10,7 @@ use axum::body::Bytes;
 use axum::extract::MatchedPath;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::request::Parts;
-use axum::http::{Response, response};
+use axum::http::{Response, StatusCode, response};
 use sqlx::PgPool;
 
 use super::encoding;
@@ -32,7 +32,7 @@ type FailureTest = dyn Fn(&Response<Bytes>) -> bool + Send + Sync;
 pub(crate) struct Config {
     pub pool: PgPool,
     pub scope: Arc<dyn Fn(&Parts) -> Scope + Send + Sync>,
-    pub mode: Option<Mode>,
+    pub mode: Mode,
     pub key_source: KeySource,
     pub operation: String,
     pub options: Options,
@@ -44,7 +44,7 @@ pub(crate) struct Config {
     pub max_request_bytes: usize,
     pub max_response_bytes: usize,
     pub scope_setting: Option<String>,
-    pub rollback_client_errors: bool,
+    pub rollback_client_errors: Option<bool>,
     pub response_timeout: Duration,
     pub isolation_level: Option<IsolationLevel>,
     pub unused_transaction: UnusedTransaction,
@@ -63,12 +63,13 @@ impl Config {
         Self {
             pool,
             scope: Arc::new(scope),
-            mode: None,
+            // Never used: a layer cannot wrap a route until its mode is set.
+            mode: Mode::Transaction,
             key_source: KeySource::default(),
             operation: DEFAULT_OPERATION.into(),
             options: Options { wait_timeout: Some(Duration::ZERO), ..Options::default() },
             required: false,
-            rollback_client_errors: false,
+            rollback_client_errors: None,
             max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
             max_response_bytes: DEFAULT_MAX_RESPONSE_BYTES,
             response_timeout: Duration::from_secs(60),
@@ -88,15 +89,13 @@ impl Config {
         }
     }
 
-    /// Rejects the values that cannot work, and warns about those that are probably not meant.
+    /// Rejects the values that cannot work.
     pub fn check(&self) -> Result<(), Error> {
         checks::key_header(&self.key_source.header)?;
         checks::operation(&self.operation)?;
         checks::schema(&self.options.schema)?;
         self.scope_setting.as_deref().map_or(Ok(()), checks::scope_setting)?;
-        if self.mode == Some(Mode::Attempt) {
-            checks::lease(self.lease)?;
-        }
+        checks::lease(self.lease)?;
         for (option, is_zero, unlimited) in [
             ("max_request_bytes", self.max_request_bytes == 0, "usize::MAX"),
             ("max_response_bytes", self.max_response_bytes == 0, "usize::MAX"),
@@ -104,23 +103,23 @@ impl Config {
             ("attempt_timeout", self.attempt_timeout.is_zero(), "Duration::MAX"),
         ] {
             if is_zero {
-                self.warn(
-                    None,
-                    Mistake::OPTION,
-                    &format!("{option} is a limit of zero; for no limit, pass {unlimited}"),
+                return Err(
+                    Mistake::OPTION.error(&format!("{option} must not be zero; for no limit, pass {unlimited}"))
                 );
             }
-        }
-        if self.scope_setting.as_ref().is_some_and(|name| !name.contains('.')) {
-            let message =
-                "scope_setting has no prefix, so it must be a built-in setting; use a name such as app.tenant";
-            self.warn(None, Mistake::OPTION, message);
         }
         Ok(())
     }
 
+    /// Returns false if the 410 marker is stored in place of a response with this status.
+    pub fn stores_body(&self, status: StatusCode) -> bool {
+        // A validation error can quote the password that the secret protects.
+        let may_quote = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY);
+        self.store_body && !(may_quote && self.fingerprint_secret.is_some())
+    }
+
     pub fn observer(&self) -> Observer {
-        Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode.unwrap_or(Mode::Transaction))
+        Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode)
     }
 
     /// Logs the message once per route.

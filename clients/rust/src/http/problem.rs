@@ -6,13 +6,16 @@ use axum::http::header::{CONTENT_TYPE, HeaderName, RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
-use super::response::{REPLAYED, Rollback};
+use super::response::REPLAYED;
 use super::status::status_code;
 use crate::database::Error;
 
-/// Marks the response to a write that failed in a read-only transaction.
+/// Marks the response for an [`Error`].
 #[derive(Clone)]
-pub(crate) struct ReadOnly;
+pub(crate) struct FromError {
+    /// True if a write failed in a read-only transaction.
+    pub is_read_only: bool,
+}
 
 /// Marks the response of [`final_unknown`].
 #[derive(Clone)]
@@ -30,13 +33,13 @@ impl IntoResponse for Error {
         } else if matches!(self, Self::InvalidArgument(_)) && error.source().is_some() {
             tracing::warn!(error, "rejected a value in the request");
         }
+        let marker = Extension(FromError { is_read_only: self.is_read_only() });
         if self.reason().is_none() {
-            return (status, Rollback, ()).into_response();
+            return (status, marker, ()).into_response();
         }
         let is_temporary = matches!(status, StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE);
         let retry_after = (is_temporary && !matches!(self, Self::OutcomeUnknown(_))).then_some([(RETRY_AFTER, "1")]);
-        let read_only = self.is_read_only().then_some(Extension(ReadOnly));
-        (status, Rollback, read_only, [(CONTENT_TYPE, PROBLEM_JSON)], retry_after, problem(&self)).into_response()
+        (status, marker, [(CONTENT_TYPE, PROBLEM_JSON)], retry_after, problem(&self)).into_response()
     }
 }
 

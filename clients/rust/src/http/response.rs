@@ -17,20 +17,15 @@ pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotent-repl
 
 /// A part of a response that rolls back the request and frees its key, whatever the status.
 ///
-/// Use it for a redirect that refuses a request. Without a [mode](crate::axum::IdempotencyLayer::mode), also add it
-/// to the responses of your error type, because an error that becomes a 403 or 404 would commit the writes that
-/// preceded it. In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not release the attempt.
+/// Use it for a redirect that rejects a request, or for a 4xx that must not commit although `rollback_client_errors` is
+/// false. In attempt mode, it rolls back [`Tx`](crate::axum::Tx) but does not release the attempt.
 ///
 /// ```
-/// use axum::{http::StatusCode, response::{IntoResponse, Response}};
+/// use axum::response::{IntoResponse, Redirect};
 /// use pg_idempotency::axum::Rollback;
 ///
-/// struct NoSuchAccount;
-///
-/// impl IntoResponse for NoSuchAccount {
-///     fn into_response(self) -> Response {
-///         (StatusCode::NOT_FOUND, Rollback, "no such account").into_response()
-///     }
+/// fn sold_out() -> impl IntoResponse {
+///     (Rollback, Redirect::to("/cart?error=sold-out"))
 /// }
 /// ```
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +41,8 @@ impl IntoResponseParts for Rollback {
 
 /// A part of a 4xx response that commits the request's transaction and stores the response.
 ///
-/// With a [mode](crate::axum::IdempotencyLayer::mode), other 4xx responses roll back. It has no effect together with
-/// [`Rollback`] or `rollback_client_errors`, on a 5xx response, or on one of the contract's transient statuses.
+/// It has no effect together with [`Rollback`] or `rollback_client_errors(true)`, on a 408 or 5xx response, or on one of
+/// the contract's transient statuses. If a failed statement or a panic has lost the writes, the response becomes 500.
 ///
 /// ```
 /// use axum::{http::StatusCode, response::IntoResponse};

@@ -11,13 +11,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgRow;
-use sqlx::{Connection, Executor, PgConnection, Row};
+use sqlx::{Connection, Executor, PgConnection, PgPool, Row};
 
 use super::encoding;
 use super::problem::{PROBLEM_JSON, problem};
 use super::response::REPLAYED;
 use super::status::status_code;
-use crate::database::{Completion, Detail, Error, Key, Mistake, statements};
+use crate::database::statements::{self, Statement};
+use crate::database::{Completion, Detail, Error, Key, Mistake};
 
 /// Headers of one transmission, and those with a cookie or credential.
 const NOT_STORED: [&str; 17] = [
@@ -90,15 +91,25 @@ fn reports_gone(body: &[u8]) -> bool {
     serde_json::from_slice(body).is_ok_and(|body: serde_json::Value| body["error"]["code"] == "idempotency_gone")
 }
 
-/// Fails if the contract calls the status transient, which storing the marker would not reveal. To find out, it stores
-/// a placeholder response with that status, and rolls that back.
-pub(crate) async fn check_status(connection: &mut PgConnection, key: &Key, status: u16) -> Result<(), Error> {
-    let statement = statements::finish(key, "state", &Completion::new("0".into()).http_status(status), None);
+/// Builds the call that stores a placeholder response. Its error is the only way for a role with `use` access to learn
+/// that the contract calls a status transient.
+fn placeholder(key: &Key, status: StatusCode) -> Statement {
+    statements::finish(key, "state", &Completion::new("0".into()).http_status(status.as_u16()), None)
+}
+
+/// Returns true if the status is known to be transient. The key must not be reserved, so that nothing is stored.
+pub(crate) async fn is_transient(pool: &PgPool, key: &Key, status: StatusCode) -> bool {
+    let result = statements::fetch_pooled(pool, placeholder(key, status)).await;
+    matches!(result.map_err(Error::from), Err(Error::TransientStatus(_)))
+}
+
+/// For a reserved key, fails if the status is transient, which storing the marker would not reveal.
+pub(crate) async fn check_status(connection: &mut PgConnection, key: &Key, status: StatusCode) -> Result<(), Error> {
     // Detects an aborted transaction first. Creating a savepoint would fail there, and sqlx would then end the
     // transaction.
     connection.execute("SELECT").await?;
     let mut trial = connection.begin().await?;
-    let result = statement.execute(&mut *trial).await.map_err(Error::from);
+    let result = placeholder(key, status).execute(&mut *trial).await.map_err(Error::from);
     trial.rollback().await?;
     match result {
         Err(error @ (Error::TransientStatus(_) | Error::Unavailable(_))) if !error.is_read_only() => Err(error),

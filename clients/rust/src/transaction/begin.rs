@@ -112,7 +112,7 @@ impl Slot {
     async fn identify(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
         let identity = match (self.config.mode, self.role) {
-            (Some(Mode::Attempt), _) | (_, Role::Exempt) => Identity::NoKey,
+            (Mode::Attempt, _) | (_, Role::Exempt) => Identity::NoKey,
             _ => identity::identify(&self.config, request, upload, observer).await?,
         };
         upload.wait().await;

@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, routing::post};
 use futures_util::stream;
-use pg_idempotency::axum::{Rollback, Tx};
+use pg_idempotency::axum::{Commit, Rollback, Tx};
 use pg_idempotency::{Error, once};
 use sqlx::{Connection, Executor};
 
@@ -30,7 +30,16 @@ enum Step {
 #[derive(Clone, Copy, Debug)]
 enum End {
     Status(u16),
-    Marked(u16),
+    WithRollback(u16),
+    WithCommit(u16),
+    /// The application's own error, from `?`.
+    Rejection {
+        commit: bool,
+    },
+    /// The crate's error, from `?` on a call that leaves the transaction intact.
+    InvalidKey {
+        commit: bool,
+    },
     Query(&'static str),
     WritingStream,
     BrokenStream,
@@ -54,33 +63,56 @@ const STEPS: [Step; 9] = {
     ]
 };
 
-/// An end, its status if the transaction is intact, and whether it commits.
-const ENDS: [(End, Option<u16>, bool); 17] = [
-    (End::Status(201), Some(201), true),
-    (End::Status(303), Some(303), true),
-    (End::Status(403), Some(403), true),
-    (End::Status(401), Some(401), false),
-    (End::Status(409), Some(409), false),
-    (End::Status(429), Some(429), false),
-    (End::Status(502), Some(502), false),
-    (End::Marked(200), Some(200), false),
-    (End::Marked(404), Some(404), false),
-    (End::Query("SELECT 'x'::int"), Some(400), false),
-    (End::Query("SELECT 1 / 0"), Some(500), false),
-    (End::Query("DO 'BEGIN RAISE serialization_failure; END'"), Some(503), false),
-    (End::WritingStream, Some(200), true),
-    (End::BrokenStream, Some(500), false),
-    (End::SpawnedWrite, Some(202), true),
-    (End::SpawnedPanic, Some(500), false),
-    (End::Panic, None, false),
-];
+/// When an end commits, if the transaction is intact.
+#[derive(Clone, Copy, PartialEq)]
+enum Commits {
+    Always,
+    /// Unless `rollback_client_errors` is true.
+    Marked,
+    /// If `rollback_client_errors` is false and the handler has written.
+    IfKept,
+    /// Never, and the response is 500 if `rollback_client_errors` is false.
+    Lost,
+    Never,
+}
 
-async fn run(mut tx: Tx, steps: Vec<Step>, end: End, hooks: Arc<AtomicUsize>) -> Result<Response, Error> {
+/// An end, its status if the transaction is intact, and when it commits.
+const ENDS: [(End, Option<u16>, Commits); 24] = {
+    use Commits::*;
+    [
+        (End::Status(201), Some(201), Always),
+        (End::Status(303), Some(303), Always),
+        (End::Status(403), Some(403), IfKept),
+        (End::Status(408), Some(408), Never),
+        (End::Status(429), Some(429), IfKept),
+        (End::Status(502), Some(502), Never),
+        (End::WithRollback(200), Some(200), Never),
+        (End::WithRollback(404), Some(404), Never),
+        (End::WithCommit(401), Some(401), Marked),
+        (End::WithCommit(408), Some(408), Never),
+        (End::WithCommit(429), Some(429), Marked),
+        (End::WithCommit(500), Some(500), Never),
+        (End::Rejection { commit: false }, Some(409), IfKept),
+        (End::Rejection { commit: true }, Some(409), Marked),
+        (End::InvalidKey { commit: false }, Some(400), IfKept),
+        (End::InvalidKey { commit: true }, Some(400), Marked),
+        (End::Query("SELECT 'x'::int"), Some(400), Lost),
+        (End::Query("SELECT 1 / 0"), Some(500), Never),
+        (End::Query("DO 'BEGIN RAISE serialization_failure; END'"), Some(503), Never),
+        (End::WritingStream, Some(200), Always),
+        (End::BrokenStream, Some(500), Never),
+        (End::SpawnedWrite, Some(500), Never),
+        (End::SpawnedPanic, Some(500), Never),
+        (End::Panic, None, Never),
+    ]
+};
+
+async fn run(mut tx: Tx, steps: Vec<Step>, end: End, hooks: Arc<AtomicUsize>) -> axum::response::Result<Response> {
     for step in steps {
         match step {
             Step::Write => drop(insert(&mut tx, "Write").await?),
             Step::IgnoredError => drop(tx.execute("SELECT 1 / 0").await),
-            Step::SetLocal => _ = tx.execute("SET LOCAL search_path = public").await?,
+            Step::SetLocal => _ = tx.execute("SET LOCAL search_path = public").await.map_err(Error::from)?,
             Step::AfterCommit => {
                 let hooks = Arc::clone(&hooks);
                 tx.after_commit(async move { _ = hooks.fetch_add(1, Ordering::Relaxed) });
@@ -91,11 +123,11 @@ async fn run(mut tx: Tx, steps: Vec<Step>, end: End, hooks: Arc<AtomicUsize>) ->
                 once(&mut *tx, key, &(), async |tx| insert(tx, "NestedOnce").await).await?;
             }
             _ => {
-                let mut savepoint = tx.begin().await?;
+                let mut savepoint = tx.begin().await.map_err(Error::from)?;
                 insert(&mut savepoint, &format!("{step:?}")).await?;
                 match step {
-                    Step::CommittedSavepoint => savepoint.commit().await?,
-                    Step::RolledBackSavepoint => savepoint.rollback().await?,
+                    Step::CommittedSavepoint => savepoint.commit().await.map_err(Error::from)?,
+                    Step::RolledBackSavepoint => savepoint.rollback().await.map_err(Error::from)?,
                     Step::ErrorInSavepoint => drop(savepoint.execute("SELECT 1 / 0").await),
                     _ => {}
                 }
@@ -107,8 +139,14 @@ async fn run(mut tx: Tx, steps: Vec<Step>, end: End, hooks: Arc<AtomicUsize>) ->
         End::Status(code) => {
             (status(code), [("x-kept", HeaderValue::from_bytes(b"\xe9").unwrap())], "body").into_response()
         }
-        End::Marked(code) => (status(code), Rollback, "body").into_response(),
-        End::Query(query) => tx.execute(query).await.map(drop)?.into_response(),
+        End::WithRollback(code) => (status(code), Rollback, "body").into_response(),
+        End::WithCommit(code) => (status(code), Commit, "body").into_response(),
+        End::Rejection { commit } => Err((StatusCode::CONFLICT, commit.then_some(Commit), "sold out"))?,
+        End::InvalidKey { commit } => {
+            let result = once(&mut *tx, key(""), &(), async |_| Ok::<_, Error>(())).await;
+            result.map_err(|error| (commit.then_some(Commit), error))?.into_response()
+        }
+        End::Query(query) => tx.execute(query).await.map(drop).map_err(Error::from)?.into_response(),
         End::WritingStream => {
             let write = async move { insert(&mut tx, "late").await.map(|_| "body") };
             ([("content-length", "4")], Body::from_stream(stream::once(write))).into_response()
@@ -128,22 +166,37 @@ async fn run(mut tx: Tx, steps: Vec<Step>, end: End, hooks: Arc<AtomicUsize>) ->
 /// The rows that the steps leave if the request commits.
 fn expected_rows(steps: &[Step], end: End) -> Vec<String> {
     let kept = steps.iter().filter(|step| matches!(step, Step::Write | Step::CommittedSavepoint | Step::NestedOnce));
-    let late = matches!(end, End::WritingStream | End::SpawnedWrite).then(|| "late".into());
+    let late = matches!(end, End::WritingStream).then(|| "late".into());
     kept.map(|step| format!("{step:?}")).chain(late).collect()
 }
 
 #[tokio::test]
 async fn key_changes_nothing_else() {
+    compare(None).await;
+}
+
+#[tokio::test]
+async fn key_changes_nothing_else_if_client_errors_keep_their_writes() {
+    compare(Some(false)).await;
+}
+
+#[tokio::test]
+async fn key_changes_nothing_else_if_client_errors_roll_back() {
+    compare(Some(true)).await;
+}
+
+async fn compare(rollback_client_errors: Option<bool>) {
     let database = Database::new(1).await;
+    let layer = rollback_client_errors.into_iter().fold(database.layer(), |it, value| it.rollback_client_errors(value));
     let mut random = Random(1);
-    for (case, (end, status, commits)) in ENDS.into_iter().cycle().take(ENDS.len() * 12).enumerate() {
+    for (case, (end, status, commits)) in ENDS.into_iter().cycle().take(ENDS.len() * 8).enumerate() {
         let steps: Vec<_> = random.several(&STEPS);
         let (context, hooks) = (format!("{steps:?} {end:?}"), Arc::new(AtomicUsize::new(0)));
         let handler = {
             let (steps, hooks) = (steps.clone(), Arc::clone(&hooks));
             move |tx| run(tx, steps, end, hooks)
         };
-        let app = Router::new().route("/", post(handler)).route_layer(database.layer());
+        let app = Router::new().route("/", post(handler)).route_layer(layer.clone());
         let observe = async |request| {
             let app = app.clone();
             let response = tokio::spawn(async move { send(&app, request).await }).await.ok();
@@ -155,7 +208,15 @@ async fn key_changes_nothing_else() {
 
         let (mut response, rows, hooks) = first;
         let intact = !steps.iter().any(|step| matches!(step, Step::IgnoredError));
+        let keeps = rollback_client_errors == Some(false);
+        let status = if keeps && commits == Commits::Lost { Some(500) } else { status };
         assert!(!intact || response.as_ref().map(|response| response.status) == status, "{context}");
+        let commits = match commits {
+            Commits::Always => true,
+            Commits::Marked => rollback_client_errors != Some(true),
+            Commits::IfKept => keeps && !expected_rows(&steps, end).is_empty(),
+            Commits::Lost | Commits::Never => false,
+        };
         if intact && commits {
             let registered = steps.iter().filter(|step| matches!(step, Step::AfterCommit)).count();
             assert_eq!((rows, hooks), (expected_rows(&steps, end), registered), "{context}");
@@ -163,7 +224,7 @@ async fn key_changes_nothing_else() {
         } else {
             assert_eq!((rows.len(), hooks), (0, 0), "{context}");
             let succeeded = response.as_ref().is_some_and(|response| response.status < 400);
-            assert!(!succeeded || matches!(end, End::Marked(_)), "{context}");
+            assert!(!succeeded || matches!(end, End::WithRollback(_)), "{context}");
         }
         assert_eq!(observe(keyed(case)).await, (response, vec![], 0), "{context}");
     }
@@ -193,7 +254,7 @@ async fn attempt_mode_changes_nothing_else() {
         database.settled("http:v1", case).await;
         let (retry, rows, hooks) = observe(keyed(case)).await;
         assert_eq!((rows.len(), hooks), (0, 0), "{context}");
-        match first.0.filter(|response| response.status < 500) {
+        match first.0.filter(|response| response.status < 500 && response.status != 408) {
             Some(response) => assert_eq!(retry, Some(Received { replayed: true, ..response }), "{context}"),
             None => assert_eq!(retry.unwrap().problem(), (409, "outcome_unknown".into()), "{context}"),
         }

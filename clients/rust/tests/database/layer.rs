@@ -54,14 +54,14 @@ async fn earlier_extractors_check_replays_and_can_use_the_pool() {
 #[tokio::test]
 async fn unprotected_scope_ignores_the_key() {
     let database = Database::new(1).await;
-    let guests = || IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED);
+    let guests = || IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(Mode::Transaction);
     for key in ["k", "k", "a,b"] {
         assert_eq!(send(&app(order, guests()), keyed(key)).await.status, 200);
     }
     assert_eq!(database.take_orders().await.len(), 3);
 
-    let nobody = IdempotencyLayer::new(database.pool.clone(), |_| None::<i64>);
-    let long = IdempotencyLayer::new(database.pool.clone(), |_| "x".repeat(256));
+    let nobody = IdempotencyLayer::new(database.pool.clone(), |_| None::<i64>).mode(Mode::Transaction);
+    let long = IdempotencyLayer::new(database.pool.clone(), |_| "x".repeat(256)).mode(Mode::Transaction);
     for layer in [guests().required(true), guests().scope_setting("app.tenant"), nobody, long] {
         assert_eq!(send(&app(order, layer), keyed("k")).await.problem(), configuration());
     }
@@ -72,12 +72,7 @@ async fn unprotected_scope_ignores_the_key() {
 async fn mistakes_name_their_troubleshooting_entry() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     send(&app(order, database.layer().schema("missing")), keyed("k")).await;
-    for end in [
-        "(docs/http.md#choose-a-mode). See troubleshooting.md#a-route-is-not-set-up in the manual.",
-        "to schema(). See troubleshooting.md#a-function-is-not-found in the manual.",
-    ] {
-        assert_eq!(log.count(end), 1, "{end}");
-    }
+    assert_eq!(log.count("to schema(). See troubleshooting.md#a-function-is-not-found in the manual."), 1);
 }
 
 #[tokio::test]
@@ -92,7 +87,7 @@ async fn unused_transaction_is_reported() {
     for (action, status, warnings) in
         [(UnusedTransaction::Ignore, 200, 0), (UnusedTransaction::Warn, 200, 2), (UnusedTransaction::Error, 500, 2)]
     {
-        let app = routes(database.layer().mode(Mode::Transaction).unused_transaction(action));
+        let app = routes(database.layer().unused_transaction(action));
         for (route, status) in [("unused", status), ("untaken", status), ("used", 200), ("attempt", 200)] {
             for id in 0..2 {
                 let path = format!("/{route}/{id}");
@@ -187,6 +182,8 @@ async fn kept_transaction_times_out_and_rolls_back() {
     let keep = async move |mut tx: Tx, request: Request| {
         insert(&mut tx, "lamp").await.unwrap();
         sender.send((tx, request)).unwrap();
+        // With a body of known size, the layer would reject the request at once.
+        Body::from_stream(stream::empty::<Result<String, Error>>())
     };
     let response = send(&app(keep, database.layer().response_timeout(Duration::from_millis(1))), keyed("k")).await;
     assert_eq!(response.problem(), (500, "response_not_stored".into()));

@@ -10,6 +10,7 @@ mod attempt_mode;
 mod bodies;
 mod cancellation;
 mod cases;
+mod client_errors;
 mod comparison;
 mod contention;
 mod endings;

@@ -4,7 +4,7 @@
 //! key; in transaction mode, if it is a `RouterLayer` that finds or requires a key. Otherwise the inner layer applies.
 //!
 //! When the outer layer holds the key, its options apply. A different inner option fails the request if it is
-//! essential, which means that ignoring it could misplace or repeat a write, or expose data. Others cause a warning.
+//! essential, which means that ignoring it could misplace, lose or repeat a write, or expose data. Others cause a warning.
 
 use std::time::Duration;
 
@@ -57,6 +57,7 @@ async fn essential_difference_fails_and_frees_the_key() {
             ("store_body", outer.clone().store_body(false)),
             ("fingerprint_secret", outer.clone().fingerprint_secret("inner hunter2").unwrap()),
             ("required", outer.clone().required(true).key_header("X-Key")),
+            ("rollback_client_errors", outer.clone().rollback_client_errors(false)),
         ] {
             let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
             let response = send(&nested(&outer, inner), keyed(&key)).await;

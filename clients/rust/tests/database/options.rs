@@ -24,7 +24,7 @@ fn assert_panics(option: &str, set: impl FnOnce() -> IdempotencyLayer) {
 }
 
 fn layer() -> IdempotencyLayer {
-    IdempotencyLayer::new(sqlx::PgPool::connect_lazy_with(Default::default()), |_| "ada")
+    IdempotencyLayer::new(sqlx::PgPool::connect_lazy_with(Default::default()), |_| "ada").mode(Mode::Transaction)
 }
 
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn layer_rejects_an_invalid_value_when_it_is_set() {
             &["orders", "Orders:v1", "-a:v1", "a:v", "a:v1x", "\0:v1", "", &long],
         ),
         ("schema", IdempotencyLayer::schema, &["a\0", ""]),
-        ("scope_setting", IdempotencyLayer::scope_setting, &["app.", "app.tenant-id", "app.1", "a.b\0", ""]),
+        ("scope_setting", IdempotencyLayer::scope_setting, &["tenant", "app.", "app.tenant-id", "app.1", "a.b\0", ""]),
     ];
     for (option, set, values) in names {
         for &value in values {
@@ -48,26 +48,29 @@ async fn layer_rejects_an_invalid_value_when_it_is_set() {
     }
     for lease in [Duration::ZERO, Duration::from_micros(999), DAY * 31, Duration::MAX] {
         assert_panics("lease", || layer().mode(Mode::Attempt).lease(lease));
-        let ignored = layer().lease(lease);
-        assert_panics("lease", || ignored.mode(Mode::Attempt));
+        assert_panics("lease", || layer().lease(lease));
     }
     assert_names(&layer().fingerprint_secret("").unwrap_err().to_string(), "fingerprint_secret");
 }
 
 #[tokio::test]
-async fn layer_warns_once_about_a_doubtful_value() {
+async fn layer_rejects_a_limit_of_zero() {
     type Setter = fn(IdempotencyLayer) -> IdempotencyLayer;
-    let values: [(&str, Setter); 5] = [
+    let values: [(&str, Setter); 4] = [
         ("max_request_bytes", |it| it.max_request_bytes(0)),
         ("max_response_bytes", |it| it.max_response_bytes(0)),
         ("response_timeout", |it| it.response_timeout(Duration::ZERO)),
         ("attempt_timeout", |it| it.attempt_timeout(Duration::ZERO)),
-        ("scope_setting", |it| it.scope_setting("tenant")),
     ];
     for (option, set) in values {
-        let (log, _guard) = Log::capture();
-        drop(set(layer()).mode(Mode::Attempt).required(true));
-        assert_eq!([log.count(&format!(": {option} ")), log.count(ENTRY)], [1, 1], "{option}");
+        assert_panics(option, || set(layer()));
+    }
+}
+
+#[tokio::test]
+async fn scope_setting_can_be_a_built_in_setting() {
+    for name in ["role", "search_path", "application_name"] {
+        drop(layer().scope_setting(name));
     }
 }
 

@@ -1,13 +1,13 @@
 //! The option `fingerprint_secret`. The shared cases cover its digests, and the conformance suite a change of secret.
 
 use pg_idempotency::Error;
-use pg_idempotency::axum::IdempotencyLayer;
+use pg_idempotency::axum::{IdempotencyLayer, Mode};
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 use tower_layer::Layer;
 
 fn layer() -> IdempotencyLayer {
-    IdempotencyLayer::new(PgPool::connect_lazy_with(PgConnectOptions::new()), |_| "ada")
+    IdempotencyLayer::new(PgPool::connect_lazy_with(PgConnectOptions::new()), |_| "ada").mode(Mode::Transaction)
 }
 
 #[tokio::test]

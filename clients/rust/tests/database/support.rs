@@ -57,7 +57,7 @@ impl Database {
     }
 
     pub fn layer(&self) -> IdempotencyLayer {
-        IdempotencyLayer::new(self.pool.clone(), |_| "ada")
+        IdempotencyLayer::new(self.pool.clone(), |_| "ada").mode(Mode::Transaction)
     }
 
     pub fn attempt_layer(&self) -> IdempotencyLayer {

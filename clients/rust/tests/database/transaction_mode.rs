@@ -5,20 +5,16 @@ use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Request};
 use axum::http::{StatusCode, request::Parts};
 use axum::middleware::{self, Next};
-use axum::{Json, RequestExt, Router, routing::post};
+use axum::{RequestExt, Router, routing::post};
 use futures_util::{FutureExt, stream};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{Commit, IdempotencyLayer, Mode, Scope, Tx, UnusedTransaction};
+use pg_idempotency::axum::{IdempotencyLayer, Mode, Scope, Tx, UnusedTransaction};
 use sqlx::Executor;
 
 use crate::support::{Database, Log, app, insert, keyed, send, send_body};
 
 async fn order(mut tx: Tx, body: Bytes) -> Result<Bytes, Error> {
     insert(&mut tx, "lamp").await.map(|_| body)
-}
-
-fn explicit(database: &Database) -> IdempotencyLayer {
-    database.layer().mode(Mode::Transaction)
 }
 
 #[derive(Clone)]
@@ -35,37 +31,14 @@ impl<S: Sync> FromRequestParts<S> for User {
 }
 
 #[tokio::test]
-async fn half_of_the_work_commits_only_without_a_mode() {
-    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
-    let missing = async |mut tx: Tx| insert(&mut tx, "half").await.map(|_| StatusCode::NOT_FOUND);
+async fn task_that_outlives_the_handler_commits_nothing() {
+    let database = Database::new(1).await;
     let detached = async |mut tx: Tx| drop(tokio::spawn(async move { insert(&mut tx, "half").await }));
-    let routes = Router::new().route("/missing", post(missing)).route("/detached", post(detached));
-    for (layer, statuses, rows) in [(explicit(&database), [404, 500], 0), (database.layer(), [404, 200], 2)] {
-        let app = routes.clone().route_layer(layer);
-        for (path, status) in ["/missing", "/detached"].into_iter().zip(statuses) {
-            for request in [keyed(path), Request::post("/")] {
-                assert_eq!(send(&app, request.uri(path)).await.status, status);
-            }
-            database.assert_no_open_transaction().await;
-            assert_eq!(database.take_orders().await.len(), rows, "{path}");
-            assert_eq!(log.count(&format!("route=\"{path}\"")), rows / 2, "{path}");
-        }
+    for request in [keyed("k"), Request::post("/")] {
+        assert_eq!(send(&app(detached, database.layer()), request).await.problem(), (500, "configuration".into()));
     }
-
-    let wrong_pin = async |mut tx: Tx, Json(status): Json<u16>| {
-        insert(&mut tx, "failure").await.map(|_| (StatusCode::from_u16(status).unwrap(), Commit, ()))
-    };
-    let app = app(wrong_pin, explicit(&database));
-    for (status, commits) in [(403, true), (429, true), (500, false)] {
-        // An extractor's rejection does not use up the key.
-        assert_eq!(send_body(&app, keyed(status), status.to_string()).await.status, 415);
-        for replayed in [false, commits] {
-            let response =
-                send_body(&app, keyed(status).header("content-type", "application/json"), status.to_string());
-            assert_eq!(response.map(|response| (response.status, response.replayed)).await, (status, replayed));
-        }
-        assert_eq!(database.take_orders().await.len(), usize::from(commits));
-    }
+    database.assert_no_open_transaction().await;
+    assert!(database.take_orders().await.is_empty());
 }
 
 #[tokio::test]
@@ -92,7 +65,7 @@ async fn writes_around_the_key_are_noticed() {
         next.clone().run(copy.clone().map(|()| Body::empty())).await;
         next.run(copy.map(|()| Body::empty())).await;
     });
-    let retrying = Router::new().route("/", post(order)).layer(retry).layer(explicit(&database));
+    let retrying = Router::new().route("/", post(order)).layer(retry).layer(database.layer());
     assert_eq!(send(&retrying, keyed("retried")).await.problem(), (500, "configuration".into()));
 
     let ending = async |mut tx: Tx| {
@@ -100,7 +73,7 @@ async fn writes_around_the_key_are_noticed() {
         order(tx, Bytes::new()).await
     };
     for request in [keyed("ended"), Request::post("/")] {
-        assert_eq!(send(&app(ending, explicit(&database)), request).await.problem(), (500, "wrong_state".into()));
+        assert_eq!(send(&app(ending, database.layer()), request).await.problem(), (500, "wrong_state".into()));
     }
     assert!(database.take_orders().await.is_empty());
 }
@@ -116,7 +89,7 @@ async fn key_does_not_change_how_a_body_is_read() {
         };
         Body::from_stream(stream::iter((0..8).map(chunk)))
     };
-    let guarded = app(async |_: User, tx, body| order(tx, body).await, explicit(&database).max_request_bytes(10));
+    let guarded = app(async |_: User, tx, body| order(tx, body).await, database.layer().max_request_bytes(10));
     assert_eq!((send_body(&guarded, keyed("k"), body()).await.status, chunks.load(Relaxed)), (401, 0));
     assert_eq!(send_body(&guarded, keyed("k").header("user", 1), body()).await.status, 413);
     assert_eq!(send_body(&guarded, Request::post("/").header("user", 1), body()).await.body.len(), 64);
@@ -133,8 +106,8 @@ async fn key_does_not_change_how_a_body_is_read() {
         let (parts, body) = request.into_parts();
         Request::from_parts(parts, Body::from(axum::body::to_bytes(body, 100).await.unwrap()))
     });
-    let signed = Router::new().route("/", post(order)).layer(verify).layer(explicit(&database));
-    let signed = signed.layer(explicit(&database).max_request_bytes(10));
+    let signed = Router::new().route("/", post(order)).layer(verify).layer(database.layer());
+    let signed = signed.layer(database.layer().max_request_bytes(10));
     assert_eq!(send_body(&signed, keyed("k"), body()).await.body.len(), 64);
     assert!(send_body(&signed, keyed("k"), "x".repeat(64)).await.replayed);
     assert_eq!(send_body(&signed, keyed("k"), "y".repeat(64)).await.status, 422);
@@ -143,7 +116,7 @@ async fn key_does_not_change_how_a_body_is_read() {
 #[tokio::test]
 async fn request_that_waits_or_has_ended_holds_nothing() {
     let database = Database::new(1).await;
-    let ordering = app(order, explicit(&database));
+    let ordering = app(order, database.layer());
     for request in [keyed("slow"), Request::post("/")] {
         let upload = send_body(&ordering, request, Body::from_stream(stream::pending::<Result<Bytes, Error>>()));
         tokio::select! {
@@ -162,7 +135,7 @@ async fn request_that_waits_or_has_ended_holds_nothing() {
         assert!(tx.execute("SELECT pg_advisory_xact_lock(1)").now_or_never().is_none());
         StatusCode::GATEWAY_TIMEOUT
     };
-    assert_eq!(send(&app(timed_out, explicit(&database)), keyed("k")).await.status, 504);
+    assert_eq!(send(&app(timed_out, database.layer()), keyed("k")).await.status, 504);
     lock.rollback().await.unwrap();
     database.assert_no_open_transaction().await;
     assert!(database.take_orders().await.is_empty());
@@ -182,21 +155,7 @@ async fn tx_is_an_executor_and_can_be_acquired() {
             .await
             .map(drop)
     };
-    let app = app(handler, explicit(&database).unused_transaction(UnusedTransaction::Error));
+    let app = app(handler, database.layer().unused_transaction(UnusedTransaction::Error));
     assert_eq!(send(&app, keyed("k")).await.status, 200);
     assert_eq!(database.take_orders().await, ["executor", "acquire"]);
-}
-
-#[tokio::test]
-async fn missing_mode_is_reported_before_any_request() {
-    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
-    let routes = || Router::new().route("/a", post(async |_: Tx| {})).route("/b", post(async |_: Tx| {}));
-    for mode in [Mode::Transaction, Mode::Attempt] {
-        let _: Router = routes().route_layer(database.layer().mode(mode));
-    }
-    assert_eq!(log.count("WARN"), 0);
-    let app = routes().route_layer(database.layer());
-    assert_eq!((log.count("has no mode"), log.count("http.md#choose-a-mode")), (1, 1));
-    assert_eq!(send(&app, Request::post("/a")).await.status, 200);
-    assert_eq!(log.count("WARN"), 1);
 }

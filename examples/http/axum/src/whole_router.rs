@@ -9,7 +9,7 @@ use pg_idempotency::axum::{CaptureLayer, IdempotencyLayer, Mode};
 use crate::Customer;
 
 /// Protects `routes` in transaction mode. `invite` sends mail, so it is exempt and has its own layer.
-pub fn app(routes: Router, invite: MethodRouter, layer: IdempotencyLayer) -> Router {
+pub fn app<M>(routes: Router, invite: MethodRouter, layer: IdempotencyLayer<M>) -> Router {
     let inviting = layer.clone().mode(Mode::Attempt).operation("app:v1");
     let routes = routes.route("/invitations", invite.route_layer(inviting));
     protect(routes, layer.mode(Mode::Transaction))
