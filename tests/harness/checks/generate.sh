@@ -110,6 +110,15 @@ check "the script checks the table's columns" 1 "$(count_in_script "('@extschema
 cp released.sql sql/part.sql
 check_match 'a step without a change is rejected' 'remove TABLE t$' "$(rejection)"
 
+manual_steps
+edit '/^CREATE FUNCTION @extschema@.f(/,/^COMMENT/d'
+printed=$(fails generate | matching '^-- Covers: ')
+check 'a removed function needs a step' \
+    "$(lines '-- Covers: COMMENT ON FUNCTION f(int4, text[])' '-- Covers: FUNCTION f(int4, text[])')" "$printed"
+manual_steps "$printed" 'DROP FUNCTION @extschema@.f(int4, text[]);'
+check 'the printed lines are accepted above a DROP' '' "$(generate 2>&1)"
+check 'the script drops the function' 1 "$(count_in_script 'DROP FUNCTION @extschema@.f(')"
+
 manual_steps 'DROP FUNCTION @extschema@.f(int4, text[]);'
 edit 's/abs(1)/2/'
 check 'a dropped function is created again' 'CREATE FUNCTION f|COMMENT ON FUNCTION f' "$(derived)"
@@ -139,6 +148,13 @@ edition_functions 1
 check_match 'a function that the previous release calls must stay' 'calls FUNCTION f2\(\): keep it' "$(fails generate)"
 edition_functions 1 2
 check 'an uncalled function can be removed' '' "$(generate 2>&1)"
+
+# Now f3 calls f2 in the previous release.
+edition_functions 1 2 'f2()'
+generate
+cp sql/hosted/idempotency.sql tests/upgrade/9.9.0/hosted.sql
+edition_functions 1
+check 'a function can be removed together with its only caller' '' "$(generate 2>&1)"
 
 # The extension's view w is at first its own, then shared with the SQL edition, and then replaced there.
 add_view() { add "$1"$'\nCREATE VIEW @extschema@.w AS SELECT 1;'; }
