@@ -122,7 +122,44 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.17.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+-- Without CASCADE, so that the update fails rather than drop a user's function or view that calls one of these.
+DROP FUNCTION @extschema@.alter_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[], text[]);
+DROP FUNCTION @extschema@.define_operation(
+    text, interval, interval, interval, bool, text[], int4[], bool, int4, int4, int4, interval, bool, text[], jsonb,
+    text, text[], text, text[]);
+DROP FUNCTION @extschema@.idempotency_write_contract(@extschema@.operation_contract, text[], bool);
+DROP FUNCTION @extschema@.idempotency_as_contract(record);
+DROP FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_contract);
+DROP FUNCTION @extschema@.idempotency_argument_settings();
+DROP FUNCTION @extschema@.idempotency_visible_since(xid);
+
+COMMENT ON TABLE @extschema@.operation_contract IS
+    'Contracts of operations, written by configure_operation() and drop_operation(); NULL means the default';
+
+COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
+    'Internal: earlier form of idempotency_call_counts(), which dumps may still grant';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
+
+-- The owner may have altered or replaced a released table, so missing objects are skipped.
+DO $do$
+DECLARE
+    command text;
+BEGIN
+    FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.ignores_range IS
+    'True if a purge has merged periods into this row; its range of IDs is then ignored'$command$
+    ]::text[] LOOP
+        BEGIN
+            EXECUTE command;
+        EXCEPTION WHEN undefined_table OR undefined_column OR undefined_object OR wrong_object_type THEN
+            NULL;
+        END;
+    END LOOP;
+END
+$do$;
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the

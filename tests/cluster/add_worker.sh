@@ -7,7 +7,7 @@ create_extension
 PGUSER=keeper setup -c 'REVOKE USAGE ON SCHEMA idempotency FROM PUBLIC'
 PGOPTIONS='-c citus.shard_count=4' distribute
 create_ledger
-PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'use', '{*}'), define_operation('load:v1', max_key_bytes => 20)"
+PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'use', '{*}'), configure_operation('load:v1', '{\"max_key_bytes\": 20}')"
 for node in "$COORDINATOR" "$COORDINATOR" "${WORKERS[0]}"; do start_client "$node" same; done
 await_responses 60
 

@@ -3,7 +3,7 @@
 . tests/cluster/nodes.sh
 create_cluster
 distribute_tables
-PGUSER=keeper setup -c "SELECT define_operation('charge:v1', repeatable => true)"
+PGUSER=keeper setup -c "SELECT configure_operation('charge:v1', '{\"repeatable\": true}')"
 
 # call NODE_INDEX FUNCTION KEY [ARGUMENTS [COLUMNS]]: calls FUNCTION for a key of OPERATION, and prints COLUMNS (default:
 # state). Node 0 is the coordinator.

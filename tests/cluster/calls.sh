@@ -147,7 +147,7 @@ setup -c 'ALTER FUNCTION add_note SECURITY DEFINER' -c 'ALTER FUNCTION add_note 
 check 'a colocated effect works as the owner' 'completed first "done"' "$(outcome "$note")"
 check 'a colocated effect is replayed' 'completed replay "done"' "$(outcome "$note")"
 
-PGUSER=keeper setup -c "SELECT define_operation('refuses:v1', save_refusals => true)"
+PGUSER=keeper setup -c "SELECT configure_operation('refuses:v1', '{\"save_refusals\": true}')"
 refusal() {
     named call "state, replayed, message, hint FROM run_once('c', 'refuses:v1', '$1', '{\"tenant\": \"c\"}', 'pay_and_fail(jsonb)')"
 }

@@ -20,17 +20,14 @@ SQL
     check "the card is stored as $2 after $1" "$2" "$(cat "$WORK/card")"
 }
 for node in "${NODES[@]}"; do
-    check_card_after "define_operation('pay:v1', keep_request => 'redacted', redacted_request_paths => '{/card}')" '"[redacted]"'
-    check_card_after "alter_operation('pay:v1', redacted_request_paths => '{/pin}')" 4242
+    check_card_after "configure_operation('pay:v1', '{\"keep_request\": \"redacted\", \"redacted_request_paths\": [\"/card\"]}')" '"[redacted]"'
+    check_card_after "configure_operation('pay:v1', '{\"redacted_request_paths\": [\"/pin\"]}')" 4242
     check_card_after "configure_operation('pay:v1', jsonb_build_object('redacted_request_paths', ARRAY['/card']))" '"[redacted]"'
     check_card_after "drop_operation('pay:v1')" 4242
 done
 
 error_of() { sqlstate_of as_keeper -c "SELECT $1"; }
 check 'a definition can be repeated' 8 \
-    "$(as_keeper -c "SELECT count(define_operation('pay:v1', lease => '1 hour') IS NULL) FROM generate_series(1, 8)")"
-check 'a different definition is rejected as a duplicate' 42710 "$(error_of "define_operation('pay:v1', lease => '2 hours')")"
-check 'an invalid setting is rejected' 22023 "$(error_of "alter_operation('pay:v1', max_key_bytes => 0)")"
-for function in alter_operation drop_operation; do
-    check "$function rejects an undefined operation" 42704 "$(error_of "$function('none:v1')")"
-done
+    "$(as_keeper -c "SELECT count(configure_operation('pay:v1', '{\"lease\": \"1 hour\"}') IS NULL) FROM generate_series(1, 8)")"
+check 'an invalid setting is rejected' 22023 "$(error_of "configure_operation('pay:v1', '{\"max_key_bytes\": 0}')")"
+check 'drop_operation rejects an undefined operation' 42704 "$(error_of "drop_operation('none:v1')")"

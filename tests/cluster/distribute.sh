@@ -9,7 +9,7 @@ calls="SELECT debit_once(1, 'k', 100), consume_once('s', md5('m')::uuid, 1, 5), 
     accept_position('s', 'log', 7), state FROM begin_attempt('s', 'charge:v1', 'k', '1')"
 PGUSER=keeper setup <<SQL
 INSERT INTO account VALUES (1, 1000);
-SELECT define_operation('charge:v1', lease => '1 hour'), grant_idempotency('app', 'use', scopes => '{*}');
+SELECT configure_operation('charge:v1', '{"lease": "1 hour"}'), grant_idempotency('app', 'use', scopes => '{*}');
 $calls;
 SQL
 
@@ -26,12 +26,12 @@ setup -c 'ALTER ROLE keeper LOGIN'
 # A worker has rows in its local tables, which the distribution would discard.
 on_worker -c "SELECT accept_message('s', 'local')"
 check_match "a worker's local key is reported" "accepted_message has local rows on worker ${WORKERS[0]}" "$(distribution_error)"
-PGUSER=keeper on_worker -c 'DELETE FROM accepted_message' -c "SELECT define_operation('charge:v1', lease => '2 hours')"
+PGUSER=keeper on_worker -c 'DELETE FROM accepted_message' -c "SELECT configure_operation('charge:v1', '{\"lease\": \"2 hours\"}')"
 check_match 'a differing contract is reported' "operation_contract on worker ${WORKERS[0]}.* differs" "$(distribution_error)"
 check 'the failed calls distributed nothing' 0 "$(count pg_dist_partition)"
 
 # An equal contract and an extra grant on the worker do not prevent the distribution.
-PGUSER=keeper on_worker -c "SELECT alter_operation('charge:v1', lease => '1 hour'), grant_idempotency('app', 'operate', '{*}')"
+PGUSER=keeper on_worker -c "SELECT configure_operation('charge:v1', '{\"lease\": \"1 hour\"}'), grant_idempotency('app', 'operate', '{*}')"
 for round in first second; do
     distribute
     for node in "${NODES[@]}"; do

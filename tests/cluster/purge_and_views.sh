@@ -15,9 +15,9 @@ purge_batch() { as_operator -c 'SELECT purge_idempotency_batch(10)'; }
 PGUSER=keeper setup <<'SQL'
 SELECT grant_idempotency('operator', 'operate', scopes => '{*}');
 SELECT grant_idempotency('reader', 'read', scopes => '{1}');
-SELECT define_operation(name, retention => '30 days', tombstone_retention => '30 days')
+SELECT configure_operation(name, '{"retention": "30 days", "tombstone_retention": "30 days"}')
   FROM unnest('{debit:v1,consume:v1,accept:v1,pay:v1}'::text[]) AS name;
-SELECT alter_operation('pay:v1', repeatable => true);
+SELECT configure_operation('pay:v1', '{"repeatable": true}');
 CREATE TABLE seed AS
 SELECT n, days, now() - make_interval(days => days) AS at FROM generate_series(1, 10) AS n, unnest('{1,40,70}'::int[]) AS days;
 INSERT INTO account SELECT DISTINCT n, 100 FROM seed;

@@ -9,8 +9,8 @@ export PGUSER=keeper
 message=00000000-0000-0000-0000-000000000001
 token="md5('')::uuid"
 setup <<SQL
-SELECT define_operation('old:v1', retention => '1 day', tombstone_retention => '1 day'),
-       define_operation('call:v1', repeatable => true);
+SELECT configure_operation('old:v1', '{"retention": "1 day", "tombstone_retention": "1 day"}'),
+       configure_operation('call:v1', '{"repeatable": true}');
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, completed_at)
 VALUES ('s', 'old:v1', 'expired', 'completed', '1', '1', now() - interval '1 year');
 SELECT begin_attempt('s', 'call:v1', 'owned', '1', '1 hour', $token), begin_attempt('s', 'call:v1', 'stale', '1', '1 ms');

@@ -32,7 +32,7 @@ manual_setup=tests/cluster/manual_setup.sql
 for release in 0.2.0 0.1.0; do
     create_release
     setup -f $manual_setup -c 'INSERT INTO account VALUES (1, 1000)'
-    PGUSER=keeper on_every_node -c "SELECT define_operation('op:v1', retention => '30 days')"
+    PGUSER=keeper on_every_node -c "INSERT INTO operation_contract (operation, retention) VALUES ('op:v1', '30 days')"
     check_calls 'before the update'
 
     # As the changelog says, the updates up to 0.3.0 commit one by one.
@@ -54,10 +54,10 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0 0.10.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0 0.10.0 0.17.0; do
     create_release
     distribute
-    PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT define_operation('op:v1', retention => '30 days'),
+    PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT configure_operation('op:v1', '{\"retention\": \"30 days\"}'),
         grant_idempotency('app', 'use', '{*}'), grant_idempotency('app', 'read', '{*}')"
     check_calls 'before the update'
 

@@ -40,8 +40,8 @@ check "$MAX_LEVELS levels are allowed" t \
 # Contracts lower the limits. The refusal has two-byte characters, and is returned by a call and by its retry.
 # Its limit is odd, so the truncation must drop half a character.
 REFUSAL_CHARACTERS=9000 MAX_RESPONSE_BYTES=10001
-run -c "SELECT define_operation('accept:v1', max_request_bytes => 1000, retention => '1 day')" \
-    -c "SELECT define_operation('refuse:v1', save_refusals => true, max_response_bytes => $MAX_RESPONSE_BYTES)"
+run -c "SELECT configure_operation('accept:v1', '{\"max_request_bytes\": 1000, \"retention\": \"1 day\"}')" \
+    -c "SELECT configure_operation('refuse:v1', '{\"save_refusals\": true, \"max_response_bytes\": $MAX_RESPONSE_BYTES}')"
 check 'a number of 1000 digits fits, and one of 1001 does not' 'accepted failed' \
     "$(results -c "SELECT verdict FROM accept_messages('s', '{a,b}', '{1e999,1e1000}')")"
 check 'a long refusal is returned whole, and stored truncated' \

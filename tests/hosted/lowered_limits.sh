@@ -6,7 +6,7 @@ STORED_DAYS=20 LIMIT_DAYS=7
 ABOVE_LIMIT="$((LIMIT_DAYS + 1)) days"
 
 BEGIN_OLD="SELECT state, attempt FROM begin_attempt('s', 'a:v1', 'old', '1', NULL)"
-run -c "SELECT define_operation('a:v1', lease => '$STORED_DAYS days', repeatable => true)"
+run -c "SELECT configure_operation('a:v1', '{\"lease\": \"$STORED_DAYS days\", \"repeatable\": true}')"
 check "an attempt begins with a lease of $STORED_DAYS days" 'state=acquired attempt=1' "$(named run -c "$BEGIN_OLD")"
 
 # Generates an installer from a copy of the source in which max_lease_days is LIMIT_DAYS.

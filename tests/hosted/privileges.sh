@@ -20,7 +20,7 @@ done
 
 grant app use
 run -c 'INSERT INTO idempotency.account VALUES (1, 1000)' -c 'CREATE SCHEMA shop' -c 'GRANT ALL ON SCHEMA shop TO app' \
-    -c "SELECT idempotency.define_operation('refuse:v1', save_refusals => true)"
+    -c "SELECT idempotency.configure_operation('refuse:v1', '{\"save_refusals\": true}')"
 check 'level use can debit' '{"balance": 900}' "$(run -U app -c "SELECT idempotency.debit_once(1, 'k', 100)")"
 run -U app -c 'CREATE FUNCTION shop.who(jsonb) RETURNS jsonb RETURN to_jsonb(current_user)'
 check "effects run with the caller's privileges" '"app"' \

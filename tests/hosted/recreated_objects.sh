@@ -84,7 +84,7 @@ for kept in idempotency_access_ idempotency_attempt_for_; do
     check "with only $kept* kept, every routine rejects stranger" "$expected" \
         "$(rejections stranger "${calls[@]}" 'CALL purge_idempotency()' "SELECT find_attempt('s', 'a:v1', 'k')")"
     check "with only $kept* kept, the owner's functions reject stranger" "$(not_owner)" \
-        "$(rejections stranger "SELECT define_operation('b:v1')" "$SYNC")"
+        "$(rejections stranger "SELECT configure_operation('b:v1', '{}')" "$SYNC")"
     check 'no view shows stranger a record' '' \
         "$(printf 'TABLE idempotency_%s;' keys attention metrics estimate unfinished_attempt | run -U stranger)"
     check 'stranger cannot delete through a view' 55000 \

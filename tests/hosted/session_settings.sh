@@ -29,7 +29,7 @@ cat >"$WORK/calls.sql" <<'SQL'
 \set name_length 300
 SET client_encoding = UTF8;
 BEGIN;
-SELECT FROM define_operation('a:v1', retention => '1 day 2 hours'), configure_operation('a:v1', '{"wait_timeout": "1.5 s"}');
+SELECT FROM configure_operation('a:v1', '{"retention": "1 day 2 hours", "wait_timeout": "1.5 s"}');
 SELECT state, extract(epoch FROM expires_at - completed_at) AS seconds
   FROM run_sql_once('s', 'a:v1', 'k', jsonb_build_object(E'a\n' || repeat('b', :name_length), 1), 'SELECT 1');
 SELECT state FROM reserve_request('s', 'a:v1', 'open', '1');

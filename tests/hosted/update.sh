@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Running idempotency.sql updates version 0.2.0 in place, and a second run changes nothing.
+# Running idempotency.sql updates an earlier version in place, and a second run changes nothing.
 # SQLSTATE 42P07 is duplicate_table, 42501 is insufficient_privilege, 55000 is object_not_in_prerequisite_state.
 # Commands run as tenant, the owner of the database, unless they name another role.
 . tests/hosted/lib/checks.sh
@@ -61,9 +61,21 @@ grant app use
 check 'a new installation has the same privileges' '' "$(privileges | differences "$WORK/privileges" -)"
 
 # The updated database, hosted, is dumped and restored.
-run -d hosted -c "SELECT define_operation('a:v1', retention => '30 days')"
+run -d hosted -c "SELECT configure_operation('a:v1', '{\"retention\": \"30 days\"}')"
 run -U postgres -c 'CREATE DATABASE restored OWNER tenant TEMPLATE template0'
 dump -d hosted | run -d restored
 check 'a restored database can be updated' '' "$(install -d restored)"
 check 'a restore keeps grants, keys and retentions' 'replayed=t expires=t' \
     "$(named run -U app -d restored -c "SELECT replayed, expires_at > now() AS expires FROM reserve_request('s', 'a:v1', 'k', '1')")"
+
+# Version 0.17.0 has define_operation(), which the update drops. A procedure and a grant name it.
+tenant_database deprecated
+run -1 -f tests/upgrade/0.17.0/hosted.sql -c 'GRANT EXECUTE ON FUNCTION define_operation TO operator' \
+    -c "CREATE PROCEDURE public.migrate() BEGIN ATOMIC SELECT define_operation('a:v1', retention => '30 days'); END" \
+    -c 'CALL public.migrate()'
+check_match 'the update fails, and names a procedure that depends on a removed function' \
+    'DETAIL: .*migrate\(\) depends on' "$(fails install -v VERBOSITY=default)"
+run -c 'DROP PROCEDURE public.migrate'
+check 'the update succeeds without the procedure' '' "$(install)"
+check 'the update drops the function despite the grant' '' "$(run -c "SELECT to_regproc('define_operation')")"
+check 'the contract remains' '30 days' "$(run -c 'SELECT retention FROM operation_contract')"

@@ -76,7 +76,8 @@ ONCE = {
     ),
 }
 
-DEFINE = "SELECT define_operation('o:v1', save_refusals => true, repeatable => true);"
+DEFINE = """SELECT configure_operation('o:v1', '{"save_refusals": true, "repeatable": true}');"""
+EXPIRE = """SELECT configure_operation('o:v1', '{"retention": "1 microsecond"}');"""
 BEGUN = f"{DEFINE} SELECT begin_attempt({KEY}, '{{}}', token => {TOKEN});"
 DONE = f"""{DEFINE} SELECT run_once({KEY}, '{{"n": 1}}', 'pay(jsonb)');
     SELECT debit_once(1, 'k', 10), accept_message('s', 'k', '1');"""
@@ -135,9 +136,8 @@ OTHERS = [
     Call("import_messages", f"import_messages('s', {HEARD})"),
     Call("find_import_conflicts", f"find_import_conflicts('s', {HEARD})", DONE),
     Call("rename_subscriber", "rename_subscriber('s', 't')", DONE),
-    Call("define_operation", "define_operation('o:v1', save_refusals => true)"),
-    Call("alter_operation", "alter_operation('o:v1', save_refusals => false)", DEFINE),
     Call("configure_operation", """configure_operation('o:v1', '{"save_refusals": true, "lease": "2 minutes"}')"""),
+    Call("configure_operation, existing", """configure_operation('o:v1', '{"save_refusals": false}')""", DEFINE),
     Call("create_provider_secret", "create_provider_secret()", "DELETE FROM idempotency_provider_secret;"),
     Call("reset_purge_summaries", "reset_purge_summaries()", DONE),
     Call("drop_operation", "drop_operation('o:v1')", DEFINE),
@@ -159,12 +159,12 @@ OTHERS = [
     Call(
         "purge_idempotency_batch",
         "purge_idempotency_batch(10)",
-        f"{DONE} SELECT alter_operation('o:v1', retention => '1 microsecond');",
+        f"{DONE} {EXPIRE}",
     ),
     Call(
         "purge_idempotency_batch, no history",
         "purge_idempotency_batch(10)",
-        f"{NO_HISTORY} SELECT alter_operation('o:v1', retention => '1 microsecond');",
+        f"{NO_HISTORY} {EXPIRE}",
     ),
     Call("idempotency_purge_step", "idempotency_purge_step(10, NULL)", DONE, most=200),
     Call("reset_request", f"reset_request({KEY})", DONE),

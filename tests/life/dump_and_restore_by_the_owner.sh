@@ -15,9 +15,9 @@ INSERT INTO bank.account SELECT n, 1000 FROM generate_series(1, :accounts) AS n;
 SELECT bank.grant_idempotency('app', 'use', scopes => '{*}'),
        bank.grant_idempotency('clerk', 'use', scope_setting => 'app.tenant_id'),
        bank.grant_idempotency('clerk', 'read', scopes => '{a,"b c"}');
-SELECT bank.define_operation('pay:v1', save_refusals => true, ignored_paths => '{/at}'),
-       bank.define_operation('debit:v1', retention => '90 days');
-SELECT bank.alter_operation('pay:v1', max_request_bytes => 4096);
+SELECT bank.configure_operation('pay:v1', '{"save_refusals": true, "ignored_paths": ["/at"]}'),
+       bank.configure_operation('debit:v1', '{"retention": "90 days"}');
+SELECT bank.configure_operation('pay:v1', '{"max_request_bytes": 4096}');
 GRANT SELECT ON bank.account TO clerk;
 CREATE TABLE bank.effect (n bigint GENERATED ALWAYS AS IDENTITY);
 GRANT INSERT, SELECT ON bank.effect TO app;

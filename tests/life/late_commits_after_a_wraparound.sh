@@ -6,7 +6,7 @@
 new_database wrapped
 sql >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
-SELECT define_operation('accept:v1', retention => '30 days');
+SELECT configure_operation('accept:v1', '{"retention": "30 days"}');
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) VALUES ('s', 'old', now() - interval '60 days');
 SQL
 

@@ -110,7 +110,7 @@ check_replica_identities() {
 # Privileges are not replicated, so this grants on the subscriber too. It then deletes the grant rows there, so that
 # they must arrive by replication.
 create_grant_and_contract() {
-    run -c 'CREATE ROLE app LOGIN' -c "SELECT FROM define_operation('test:v1', max_key_bytes => 5)"
+    run -c 'CREATE ROLE app LOGIN' -c "SELECT FROM configure_operation('test:v1', '{\"max_key_bytes\": 5}')"
     for database in publisher subscriber; do
         run -d $database -c "SELECT FROM grant_idempotency('app', 'use', scopes => '{*}')"
     done
@@ -136,7 +136,7 @@ check_initial_copy_of_grant_and_contract() {
 }
 
 check_altered_contract() {
-    publish "SELECT alter_operation('test:v1', max_key_bytes => 7)"
+    publish "SELECT configure_operation('test:v1', '{\"max_key_bytes\": 7}')"
     check 'an altered contract allows a longer key' completed "$(call_in_session '7 bytes')"
 }
 
@@ -154,7 +154,7 @@ check_changed_grants() {
 check_dropped_and_new_contract() {
     publish "SELECT drop_operation('test:v1')"
     check 'a dropped contract no longer limits keys' completed "$(call_in_session 'first long key')"
-    publish "SELECT define_operation('test:v1', max_key_bytes => 5)"
+    publish "SELECT configure_operation('test:v1', '{\"max_key_bytes\": 5}')"
     check 'a new contract limits keys' "$KEY_TOO_LONG" "$(call_in_session 'second long key')"
 }
 

@@ -52,7 +52,7 @@ SET client_min_messages = error;
 \o /dev/null
 SELECT grant_idempotency('app', 'operate', '{*}'), idempotency_sync_grants(), create_provider_secret();
 SELECT configure_operation('a:v1', '{"retention": "1 ms", "tombstone_retention": "100 years"}');
-SELECT define_operation('b:v1'), alter_operation('b:v1', lease => '1 min'), drop_operation('b:v1');
+SELECT configure_operation('b:v1', '{"lease": "1 min"}'), drop_operation('b:v1');
 SELECT begin_attempt('s', 'b:v1', 'k', '1'), explain_request('s', 'b:v1', 'k');
 CALL import_all_requests('a:v1', $$SELECT 's', 'k1', '1'::json, '2'::text, 200::int8, '2020-01-01'::text$$);
 SELECT import_requests('a:v1', $$SELECT 's', 'k2', '1'::varchar, '2'::jsonb, 200.0, now() - interval '1 day'$$);

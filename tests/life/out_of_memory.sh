@@ -29,9 +29,9 @@ SELECT shape, variant,
 CREATE FUNCTION send(operation text, shape text, variant text) RETURNS bool LANGUAGE sql AS $$
     SELECT o.replayed FROM request AS r, run_sql_once('s', $1, $2, r.value, 'SELECT 1') AS o WHERE (r.shape, r.variant) = ($2, $3)
 $$;
-SELECT define_operation('ignored:v1', ignored_paths => '{/t}', default_values => '{"v": {"*": {"n": 1}}}');
-SELECT define_operation('redacted:v1', ignored_paths => '{/t}', keep_request => 'redacted', redacted_request_paths => '{/v/1}');
-SELECT define_operation('refusals:v1', save_refusals => true);
+SELECT configure_operation('ignored:v1', '{"ignored_paths": ["/t"], "default_values": {"v": {"*": {"n": 1}}}}');
+SELECT configure_operation('redacted:v1', '{"ignored_paths": ["/t"], "keep_request": "redacted", "redacted_request_paths": ["/v/1"]}');
+SELECT configure_operation('refusals:v1', '{"save_refusals": true}');
 CREATE FUNCTION exhaust(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     FOR n IN 1 .. 1000000 LOOP
@@ -86,8 +86,8 @@ check_large_bodies() {
 # Two operations get a size limit after they have stored a request: a large one for ignored:v1, and {} for small:v1.
 check_lowered_size_limits() {
     sql >/dev/null <<'SQL'
-SELECT alter_operation('ignored:v1', max_request_bytes => 100);
-SELECT run_sql_once('s', 'small:v1', 'array', '{}', 'SELECT 1'), define_operation('small:v1', max_request_bytes => 100);
+SELECT configure_operation('ignored:v1', '{"max_request_bytes": 100}');
+SELECT run_sql_once('s', 'small:v1', 'array', '{}', 'SELECT 1'), configure_operation('small:v1', '{"max_request_bytes": 100}');
 SQL
     check 'a request stored under a higher limit is replayed' t \
         "$(within_mb "$ENOUGH_MB" "SELECT send('ignored:v1', 'array', 'retry')")"

@@ -10,7 +10,7 @@ new_database publisher
 sql -v balance="$BALANCE" >/dev/null <<'SQL'
 CREATE EXTENSION idempotency;
 INSERT INTO account VALUES (1, :balance);
-SELECT define_operation('accept:v1', retention => '1 day');
+SELECT configure_operation('accept:v1', '{"retention": "1 day"}');
 CREATE PUBLICATION of_all FOR ALL TABLES;
 SELECT pg_create_logical_replication_slot('to_subscriber', 'pgoutput');
 SQL

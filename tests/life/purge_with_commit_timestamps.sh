@@ -11,8 +11,8 @@ restart_server fast
 sql >/dev/null <<SQL
 CREATE SCHEMA idempotency;
 CREATE EXTENSION idempotency SCHEMA idempotency;
-SELECT define_operation('accept:v1', retention => '$RETENTION_DAYS days');
-SELECT define_operation('debit:v1', retention => '$RETENTION_DAYS days', tombstone_retention => '$TOMBSTONE_DAYS days');
+SELECT configure_operation('accept:v1', '{"retention": "$RETENTION_DAYS days"}');
+SELECT configure_operation('debit:v1', '{"retention": "$RETENTION_DAYS days", "tombstone_retention": "$TOMBSTONE_DAYS days"}');
 SQL
 
 # A new session inserts a message and the tombstone of a debit. Both commit now, but have expired by their own timestamps.

@@ -15,8 +15,10 @@ INSTALLABLE = [release for release in RELEASES if names(f"upgrade/{release}", "i
 
 
 def upgrades():
+    yield "0.17.0/removed_functions"
+    scripts = names("upgrade", "*.sh", "helpers", "removed_functions")
     for release in RELEASES:
-        for script in names("upgrade", "*.sh", "helpers") if release in INSTALLABLE else ["restore_dump"]:
+        for script in scripts if release in INSTALLABLE else ["restore_dump"]:
             is_usual = release == INSTALLABLE[-1] or script in ("restore_dump", "earlier_sql")
             name, marks = f"{release}/{script}", []
             # The update from the first release passes through all the others, so its results and privileges are

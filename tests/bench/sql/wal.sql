@@ -1,6 +1,6 @@
 -- The benchmark runs each vacuum itself, so that none falls into a sample.
 ALTER TABLE idempotency_record SET (autovacuum_enabled = off);
-SELECT define_operation('order:v1', retention => '1 day');
+SELECT configure_operation('order:v1', '{"retention": "1 day"}');
 
 CREATE FUNCTION random_key(created_at timestamptz) RETURNS text LANGUAGE sql
 RETURN gen_random_uuid()::text;

@@ -249,7 +249,7 @@ def compare(shop, orders):
 def main(port, seed, kills):
     shop = shop_of(port, 5)
     shop.database.execute(
-        "SELECT alter_operation(o, lease => %s * interval '1 second')"
+        "SELECT configure_operation(o, jsonb_build_object('lease', %s * interval '1 second'))"
         " FROM unnest('{charge-card:v1,pay-seller:v1}'::text[]) AS o", (LEASE,))
     shop.database.close()  # Processes share no connection.
     rage(port, seed, kills)

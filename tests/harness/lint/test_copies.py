@@ -34,7 +34,7 @@ SQL_TEXTS = [
     ("sql/src/contract/contracts.sql", "malformed_operation.message", 1),
     ("sql/src/contract/contracts.sql", "malformed_operation.hint", 1),
     ("sql/src/contract/contracts.sql", "negative_wait.message", 1),
-    ("sql/src/contract/contract_changes.sql", "undefined_operation.message", 2),
+    ("sql/src/contract/contract_changes.sql", "undefined_operation.message", 1),
     ("sql/src/contract/contract_settings.sql", "too_deep.hint", 1),
     ("sql/src/contract/contract_settings.sql", "not_finite.hint", 1),
     ("sql/src/access/grant_and_revoke.sql", "invalid_role.message", 1),

@@ -13,8 +13,8 @@ const CALLS: &[&str] = &[
     "SELECT kind, situation FROM idempotency_attention",
     "SELECT operation, retention FROM idempotency_operations",
     "SELECT scope FROM current_request()",
-    "SELECT define_operation('client-{n}:v1', max_key_bytes => 100); \
-     SELECT alter_operation('client-{n}:v1', max_key_bytes => 200); SELECT drop_operation('client-{n}:v1')",
+    "SELECT configure_operation('client-{n}:v1', '{\"max_key_bytes\": 100}'); \
+     SELECT configure_operation('client-{n}:v1', '{\"max_key_bytes\": 200}'); SELECT drop_operation('client-{n}:v1')",
     "SELECT purge_idempotency_batch(10)",
     "SELECT run_sql_once('forgotten-{n}', 'forgotten:v1', '{k} ' || txid_current(), '1', 'SELECT 1'); SELECT forget_scope('forgotten-{n}')",
     "SELECT run_sql_once('forgotten-{n}', 'forgotten:v1', 'latest', '1', 'SELECT 1') \

@@ -98,7 +98,7 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
             .await?;
     }
     if faults.contains(Fault::Purge) {
-        let retention = "SELECT define_operation('deposit:v1', retention => '1 second', tombstone_retention => '1000 years')";
+        let retention = "SELECT configure_operation('deposit:v1', '{\"retention\": \"1 second\", \"tombstone_retention\": \"1000 years\"}')";
         control.batch(retention).await?;
     }
 

@@ -37,7 +37,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     database::create(server, DATABASE, bench.accounts)?;
     server.run(
         DATABASE,
-        "SELECT define_operation('debit:v1', retention => '30 days')",
+        "SELECT configure_operation('debit:v1', '{\"retention\": \"30 days\"}')",
     )?;
     fill(bench, FRESH, "now()")?;
 

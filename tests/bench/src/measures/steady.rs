@@ -21,8 +21,8 @@ const WRITERS: u32 = 20;
 const PACE: Duration = Duration::from_millis(40);
 
 const SETUP: &str = "
-    SELECT define_operation(name, retention => '3 minutes') FROM unnest('{pay:v1,accept:v1}'::text[]) AS name;
-    SELECT define_operation('order:v1', retention => '3 minutes', tombstone_retention => '1 minute')";
+    SELECT configure_operation(name, '{\"retention\": \"3 minutes\"}') FROM unnest('{pay:v1,accept:v1}'::text[]) AS name;
+    SELECT configure_operation('order:v1', '{\"retention\": \"3 minutes\", \"tombstone_retention\": \"1 minute\"}')";
 
 /// A writer's cycle: a request and an attempt with random keys, and a message with an ascending ID. `$1` is the
 /// cycle's unique name, and `$2` the result of the previous call.

@@ -3,7 +3,7 @@
 
 setup
 {
-    SELECT define_operation('sync:v1', repeatable => true);
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', true));
     SELECT state FROM begin_attempt('s', 'sync:v1', 'k', '[]', '1 microsecond', 'aaaaaaaa-0000-4000-8000-000000000000');
     CREATE VIEW total AS
         SELECT r.state, r.attempt, CASE WHEN r.token::text ~ '^(aaaa|bbbb|cccc)' THEN left(r.token::text, 1) ELSE 'new' END AS token, r.lease_until > clock_timestamp() AS live,

@@ -2,7 +2,7 @@
 
 setup
 {
-    SELECT define_operation('sync:v1', repeatable => true);
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', true));
     SELECT count(*) FROM generate_series(1, 50) AS n, begin_attempt('s', 'sync:v1', n::text, '[]', '1 microsecond');
 }
 teardown { DELETE FROM idempotency_record; DELETE FROM idempotency_attempt_history; DELETE FROM operation_contract; }

@@ -2,7 +2,7 @@
 
 setup
 {
-    SELECT define_operation('sync:v1', repeatable => true, retention => '1 microsecond');
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', true, 'retention', '1 microsecond'));
     SELECT count(*) FROM unnest(ARRAY['expired', 'freed']) AS k,
         begin_attempt('s', 'sync:v1', k, '[]', '1 microsecond', 'aaaaaaaa-0000-4000-8000-000000000000');
 }

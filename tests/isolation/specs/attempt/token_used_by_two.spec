@@ -4,7 +4,7 @@
 
 setup
 {
-    SELECT define_operation('sync:v1', repeatable => true);
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', true));
 }
 teardown
 {

@@ -3,13 +3,13 @@
 
 setup
 {
-    SELECT define_operation('sync:v1', repeatable => true);
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', true));
     SELECT state FROM begin_attempt('s', 'sync:v1', 'k', '[]', token => 'aaaaaaaa-0000-4000-8000-000000000000');
 }
 setup
 {
     SELECT state FROM retry_attempt('s', 'sync:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000');
-    SELECT alter_operation('sync:v1', repeatable => false);
+    SELECT configure_operation('sync:v1', jsonb_build_object('repeatable', false));
 }
 teardown { DELETE FROM idempotency_record; DELETE FROM idempotency_attempt_history; DELETE FROM operation_contract; }
 

@@ -3,7 +3,7 @@
 
 setup
 {
-    SELECT define_operation('accept:v1', retention => '30 days'), define_operation('test:v1', retention => '30 days');
+    SELECT configure_operation('accept:v1', jsonb_build_object('retention', '30 days')), configure_operation('test:v1', jsonb_build_object('retention', '30 days'));
     SELECT purge_idempotency_batch(1);
     DELETE FROM idempotency_late_transaction;
     -- Two transactions started 40 days ago and committed 10 days ago, and each has written a record in two tables.

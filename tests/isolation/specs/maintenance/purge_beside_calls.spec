@@ -4,7 +4,7 @@
 setup
 {
     INSERT INTO account VALUES (1, 1000);
-    SELECT define_operation('debit:v1', retention => '30 days'), define_operation('test:v1', retention => '30 days');
+    SELECT configure_operation('debit:v1', jsonb_build_object('retention', '30 days')), configure_operation('test:v1', jsonb_build_object('retention', '30 days'));
     INSERT INTO request_result VALUES (1, 'debit:v1', 'old', jsonb_build_object('amount', 100), jsonb_build_object('balance', 900), now() - interval '31 days');
     INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, created_at, completed_at)
         VALUES ('s', 'test:v1', 'old', 'completed', '1', '1', now() - interval '31 days', now() - interval '31 days');
@@ -50,7 +50,7 @@ step o_begin { BEGIN; }
 step o_complete { UPDATE idempotency_record SET completed_at = now() WHERE request_key = 'old'; }
 step o_finish { SELECT state FROM complete_attempt('s', 'test:v1', 'attempt', 'aaaaaaaa-0000-4000-8000-000000000000', '1'); }
 step o_reconcile { SELECT state FROM reconcile_attempt('s', 'test:v1', 'attempt', 'completed', 'seen at the bank', '1'); }
-step o_longer { SELECT alter_operation('test:v1', retention => '60 days'); }
+step o_longer { SELECT configure_operation('test:v1', jsonb_build_object('retention', '60 days')); }
 step o_update { UPDATE operation_contract SET retention = '60 days' WHERE operation = 'test:v1'; }
 step o_drop { SELECT drop_operation('debit:v1'); }
 step o_commit { COMMIT; }
@@ -79,6 +79,6 @@ permutation o_begin o_longer o_drop p_call o_commit p_call total
 permutation o_begin o_longer o_drop p_call o_rollback p_call total
 permutation p_begin p_purge o_longer p_rollback p_call total
 permutation p_rr p_look o_longer p_purge p_rollback total
-# The same holds for a plain UPDATE, which takes a weaker row lock than alter_operation().
+# The same holds for a plain UPDATE, which takes a weaker row lock than configure_operation().
 permutation o_begin o_update p_call o_commit total
 permutation p_begin p_purge o_update p_rollback total

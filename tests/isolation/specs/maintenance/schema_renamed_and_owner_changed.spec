@@ -40,7 +40,7 @@ setup
     INSERT INTO bank.account VALUES (1, 1000);
     SET ROLE idempotency_test_owner;
     SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => ARRAY['1', 's']);
-    SELECT bank.define_operation('pay:v1', max_key_bytes => 3);
+    SELECT bank.configure_operation('pay:v1', jsonb_build_object('max_key_bytes', 3));
     RESET ROLE;
 }
 teardown
@@ -69,14 +69,14 @@ step a_commit { COMMIT; }
 
 session owner
 setup { SET ROLE idempotency_test_owner; }
-step o_calls { SELECT public.told('debit_once(1, ''o'', 1) IS NOT NULL') AS debit, public.told('alter_operation(''pay:v1'', max_key_bytes => 3) IS NULL') AS contract; }
+step o_calls { SELECT public.told('debit_once(1, ''o'', 1) IS NOT NULL') AS debit, public.told('configure_operation(''pay:v1'', jsonb_build_object(''max_key_bytes'', 3)) IS NULL') AS contract; }
 step o_revoke { SELECT public.told('revoke_idempotency(''idempotency_test_app'')'); }
 step o_grant { SELECT public.told('grant_idempotency(''idempotency_test_app'', ''use'', ARRAY[''1'', ''s''])'); }
-step o_longer { SELECT public.told('alter_operation(''pay:v1'', max_key_bytes => 4)'); }
+step o_longer { SELECT public.told('configure_operation(''pay:v1'', jsonb_build_object(''max_key_bytes'', 4))'); }
 
 session heir
 setup { SET ROLE idempotency_test_heir; }
-step h_calls { SELECT public.told('debit_once(1, ''h'', 1) IS NOT NULL') AS debit, public.told('alter_operation(''pay:v1'', max_key_bytes => 3) IS NULL') AS contract; }
+step h_calls { SELECT public.told('debit_once(1, ''h'', 1) IS NOT NULL') AS debit, public.told('configure_operation(''pay:v1'', jsonb_build_object(''max_key_bytes'', 3)) IS NULL') AS contract; }
 step h_revoke { SELECT public.told('revoke_idempotency(''idempotency_test_app'')'); }
 step h_revoke_renamed { SELECT public.told('revoke_idempotency(''idempotency_test_other'')'); }
 

@@ -38,9 +38,9 @@ SELECT left(replace(call, 'aaaaaaaa-0000-4000-8000-000000000000', 'a'), 100) AS 
 SELECT a.code ~ '^22' AS refused FROM t.attempt($$SELECT begin_attempt('s', 'charge:v1', 'new', '{}', 'infinity')$$) AS a;
 SELECT count(*) AS hints FROM bad, t.attempt('SELECT * FROM ' || call) AS a WHERE a.hint <> '';
 -- A contract's lease must also be greater than zero and at most 30 days.
-SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT define_operation('long:v1', lease => '31 days')$$) AS a;
-SELECT a.code, a.message FROM t.attempt($$SELECT define_operation('long:v1', lease => '0')$$) AS a;
-SELECT define_operation('long:v1', lease => '30 days');
+SELECT a.code, a.message, a.hint FROM t.attempt($$SELECT configure_operation('long:v1', '{"lease": "31 days"}')$$) AS a;
+SELECT a.code, a.message FROM t.attempt($$SELECT configure_operation('long:v1', '{"lease": "0"}')$$) AS a;
+SELECT configure_operation('long:v1', '{"lease": "30 days"}');
 SELECT lease_until - clock_timestamp() > interval '29 days' AS a_month FROM begin_attempt('s', 'long:v1', 'k', '{}');
 DELETE FROM idempotency_record WHERE operation = 'long:v1';
 
@@ -48,7 +48,7 @@ SELECT count(*) AS as_before FROM before JOIN idempotency_record AS r USING (sco
 SELECT count(*) FROM idempotency_record;
 
 -- The contract's limits on the sizes of keys, requests and responses apply to attempts.
-SELECT define_operation('small:v1', max_request_bytes => 100, max_response_bytes => 150, max_key_bytes => 3);
+SELECT configure_operation('small:v1', '{"max_request_bytes": 100, "max_response_bytes": 150, "max_key_bytes": 3}');
 SELECT state FROM begin_attempt('s', 'small:v1', 'k', '{}', token => :a);
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM begin_attempt('s', 'small:v1', 'n', to_jsonb(repeat('x', 200)))$$),

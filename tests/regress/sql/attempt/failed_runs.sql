@@ -3,7 +3,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \i tests/regress/helpers/histories.psql
-SELECT alter_operation('charge:v1', transient_statuses => '{429}'), define_operation('pay:v1', repeatable => true);
+SELECT configure_operation('charge:v1', '{"transient_statuses": [429]}'), configure_operation('pay:v1', '{"repeatable": true}');
 SELECT count(*) FROM unnest('{charge:v1, sync:v1}'::text[]) AS o, unnest('{failed, timed out, ended}'::text[]) AS k,
     begin_attempt('s', o, k, '{}', token => :a);
 

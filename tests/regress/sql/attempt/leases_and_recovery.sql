@@ -25,15 +25,15 @@ UPDATE idempotency_record SET lease_until = lease_until + interval '1 year' WHER
 SELECT state, retry_after FROM begin_attempt('s', 'sync:v1', 'set back', '{}');
 SELECT state FROM complete_attempt('s', 'sync:v1', 'set back', :a, '1');
 -- If a call specifies no lease, the contract's lease applies.
-SELECT alter_operation('sync:v1', lease => '2 hours');
+SELECT configure_operation('sync:v1', '{"lease": "2 hours"}');
 SELECT lease_until - clock_timestamp() BETWEEN interval '119 minutes' AND interval '2 hours' AS two_hours FROM begin_attempt('s', 'sync:v1', 'contract', '{}', token => :a);
 SELECT lease_until - clock_timestamp() BETWEEN interval '119 minutes' AND interval '2 hours' AS two_hours FROM renew_attempt('s', 'sync:v1', 'contract', :a);
 SELECT lease_until - clock_timestamp() < interval '1 minute' AS shorter FROM renew_attempt('s', 'sync:v1', 'contract', :a, '30 seconds');
 -- The contract's repeatable setting is read when an expired attempt is retried, not when the attempt begins.
 SELECT state FROM begin_attempt('s', 'charge:v1', 'later', '{}', :now);
-SELECT alter_operation('charge:v1', repeatable => true);
+SELECT configure_operation('charge:v1', '{"repeatable": true}');
 SELECT state, attempt FROM begin_attempt('s', 'charge:v1', 'later', '{}');
-SELECT alter_operation('charge:v1', reset => '{repeatable}');
+SELECT configure_operation('charge:v1', '{"repeatable": null}');
 
 -- A checkpoint commits or rolls back together with the application's rows in the same transaction.
 CREATE TABLE shipment (id text);

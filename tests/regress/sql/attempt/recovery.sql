@@ -3,7 +3,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \i tests/regress/helpers/histories.psql
-SELECT define_operation('pay:v1', repeatable => true, retention => '7 days');
+SELECT configure_operation('pay:v1', '{"repeatable": true, "retention": "7 days"}');
 CALL t.play('{unknown hour, expire hour, retry hour, retry release hour, retry release old, retry hour retry hour,
               release old, release release old, reconcile old, reconcile release old, release old forget,
               unknown, retry hour retry, run hour, retry run old, release hour, reconcile hour, checkpoint release old}');

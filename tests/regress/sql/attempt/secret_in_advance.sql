@@ -35,11 +35,11 @@ BEGIN
     RETURN EXISTS (TABLE idempotency_provider_secret);
 END $$;
 SELECT command, t.creates_secret(command) FROM unnest(ARRAY[
-    $$define_operation('a:v1', retention => '2 days')$$,
+    $$configure_operation('a:v1', '{"retention": "2 days"}')$$,
     $$configure_operation('a:v1', '{"key_required": false, "lease": null}')$$,
-    $$alter_operation('a:v1', lease => '5 minutes')$$,
-    $$define_operation('b:v1', repeatable => true)$$,
-    $$define_operation('c:v1', repeatable => false)$$,
+    $$configure_operation('a:v1', '{"lease": "5 minutes"}')$$,
+    $$configure_operation('b:v1', '{"repeatable": true}')$$,
+    $$configure_operation('c:v1', '{"repeatable": false}')$$,
     $$configure_operation('d:v1', '{"repeatable_for": "1 day"}')$$]) AS command;
 
 DROP EXTENSION idempotency CASCADE;

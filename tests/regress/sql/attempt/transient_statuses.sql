@@ -5,7 +5,7 @@
 \i tests/regress/helpers/attempts.psql
 \pset null ''
 
-SELECT define_operation('pay:v1', transient_statuses => '{429,500,503}');
+SELECT configure_operation('pay:v1', '{"transient_statuses": [429, 500, 503]}');
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'k', '{"amount": 1, "reply": {"error": "busy", "$http_status": 503}}', 'pay(jsonb)')$$) AS o;
 SELECT state, replayed, response, http_status, created_at, completed_at, expires_at FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)', 429);
 SELECT count(*) AS payments, (SELECT count(*) FROM idempotency_record) AS records FROM payment;
@@ -28,14 +28,14 @@ SELECT amount FROM payment ORDER BY n;
 SELECT request_key, state, http_status FROM t.kept();
 -- An effect's error is raised as usual. With save_refusals, it is stored with status 422, unless 422 is transient.
 SELECT o.code, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'error', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
-SELECT alter_operation('pay:v1', save_refusals => true);
+SELECT configure_operation('pay:v1', '{"save_refusals": true}');
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'error', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
-SELECT alter_operation('pay:v1', transient_statuses => '{422}');
+SELECT configure_operation('pay:v1', '{"transient_statuses": [422]}');
 SELECT o.* FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'another', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT o.state FROM t.outcome($$SELECT * FROM find_request('s', 'pay:v1', 'another')$$) AS o;
-SELECT alter_operation('pay:v1', transient_statuses => '{429,500,503}');
+SELECT configure_operation('pay:v1', '{"transient_statuses": [429, 500, 503]}');
 -- A transient status also rolls back the effect of a call without a key.
-SELECT define_operation('free:v1', key_required => false, transient_statuses => '{503}');
+SELECT configure_operation('free:v1', '{"key_required": false, "transient_statuses": [503]}');
 SELECT count(*) FROM payment;
 SELECT state, http_status FROM run_once('s', 'free:v1', NULL, '{"amount": 1}', 'pay(jsonb)', 503);
 SELECT count(*) FROM payment;

@@ -3,10 +3,10 @@
 \i tests/regress/helpers/attempts.psql
 -- Repeating a completion with an equal response replays it, even after the contract's storage mode, size limit and
 -- transient statuses have changed. A different response raises 55000.
-SELECT define_operation('changed:v1');
+SELECT configure_operation('changed:v1', '{}');
 SELECT state FROM begin_attempt('shop', 'changed:v1', 'k', '{}', token => :a);
 SELECT state, replayed FROM complete_attempt('shop', 'changed:v1', 'k', :a, '{"charge": 1}', 503);
-SELECT alter_operation('changed:v1', keep_response => 'digest', max_response_bytes => 5, transient_statuses => '{503}');
+SELECT configure_operation('changed:v1', '{"keep_response": "digest", "max_response_bytes": 5, "transient_statuses": [503]}');
 SELECT state, replayed, response FROM complete_attempt('shop', 'changed:v1', 'k', :a, '{"charge": 1.0}', 503);
 SELECT t.short($$SELECT * FROM complete_attempt('shop', 'changed:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000', '{"charge": 2}', 503)$$);
 \pset null ''

@@ -3,7 +3,7 @@
 \i tests/regress/helpers/start.psql
 
 -- With ignored paths, which require parsing the whole stored message, every small message is a mismatch.
-SELECT define_operation('accept:v1', ignored_paths => '{/sent_at}');
+SELECT configure_operation('accept:v1', '{"ignored_paths": ["/sent_at"]}');
 CREATE TABLE large AS SELECT jsonb_build_object('sent_at', 1, 'lines', jsonb_agg(jsonb_build_object('n', n, 'text', repeat('x', 70)))) AS message
   FROM generate_series(1, 20000) AS n;
 SELECT verdict, count(*), min(ordinality)

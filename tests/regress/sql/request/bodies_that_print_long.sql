@@ -49,14 +49,14 @@ SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5, numbers(2
 SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5, numbers(2));
 SELECT a.code, a.detail FROM t.attempt($$SELECT consume_once('s', '00000000-0000-0000-0000-000000000001', 1, 5, numbers(9000))$$) AS a;
 -- The contract's limit also applies to the text form, exactly to the byte.
-SELECT define_operation('small:v1', max_request_bytes => 1000, max_response_bytes => 1000);
+SELECT configure_operation('small:v1', '{"max_request_bytes": 1000, "max_response_bytes": 1000}');
 SELECT digits, a.result, a.code, a.message FROM unnest('{990,998,999,1000,1001,5000}'::int[]) AS digits,
     t.attempt(format($$SELECT (run_sql_once('s', 'small:v1', %L, ('{"n": 1e' || %s || '}')::jsonb, 'SELECT 1')).state$$, digits, digits - 8)) AS a;
 SELECT char, n, octet_length(to_jsonb(repeat(char, n))::text) AS text, a.result, a.code, a.message FROM (VALUES ('"', 499), ('"', 500), (e'\n', 499), (e'\n', 500), (e'\u001f', 166), (e'\u001f', 167), (e'\u007f', 988), ('/', 988), ('é', 494)) AS v (char, n),
     t.attempt(format($$SELECT (run_sql_once('s', 'small:v1', %L, '{}', %L)).state$$, char || n, format('SELECT to_jsonb(repeat(%L, %s))', char, n))) AS a;
 -- Requests with huge exponents are compared by value, also when only a digest is stored.
-SELECT define_operation('digest:v1', keep_request => 'digest', ignored_paths => '{/none}', max_request_bytes => 200000000);
-SELECT define_operation('redacted:v1', keep_response => 'redacted', redacted_response_paths => '{/0}');
+SELECT configure_operation('digest:v1', '{"keep_request": "digest", "ignored_paths": ["/none"], "max_request_bytes": 200000000}');
+SELECT configure_operation('redacted:v1', '{"keep_response": "redacted", "redacted_response_paths": ["/0"]}');
 SELECT state, replayed FROM run_sql_once('s', 'digest:v1', 'k', numbers(4), 'SELECT 1');
 SELECT sql, a.result, a.code, a.message FROM unnest(ARRAY['numbers(4)', 'numbers(5)', $$numbers(4, '10e131070')$$, $$numbers(4, '1e131070')$$, $$numbers(3) || '[1e131071]'$$,
         -- These exceed the largest limit that a contract can set.
@@ -73,13 +73,15 @@ SELECT state FROM run_sql_once('s', 'redacted:v1', 'k', '{}', 'SELECT numbers(50
 SELECT state, replayed, response = jsonb_set(numbers(50), '{0}', '"[redacted]"') AS same FROM run_sql_once('s', 'redacted:v1', 'k', '{}', 'SELECT 1');
 
 -- A size limit above 200 MiB, and default_values above 1 MiB of text, are rejected.
-SELECT setting, a.code, a.message, a.hint FROM unnest(ARRAY['max_request_bytes => 209715200', 'max_request_bytes => 209715201', 'max_response_bytes => 2147483647',
-    'default_values => jsonb_build_object(''a'', repeat(''x'', 1048567))', 'default_values => jsonb_build_object(''a'', repeat(''x'', 1048568))', 'default_values => jsonb_build_object(''a'', numbers(8))']) WITH ORDINALITY AS s (setting, n),
-    t.attempt(format('SELECT define_operation(''limits:v%s'', %s)', n, setting)) AS a ORDER BY n;
+SELECT setting, value, a.code, a.message, a.hint FROM (VALUES
+    (1, 'max_request_bytes', '209715200'), (2, 'max_request_bytes', '209715201'), (3, 'max_response_bytes', '2147483647'),
+    (4, 'default_values', $$jsonb_build_object('a', repeat('x', 1048567))$$), (5, 'default_values', $$jsonb_build_object('a', repeat('x', 1048568))$$),
+    (6, 'default_values', $$jsonb_build_object('a', numbers(8))$$)) AS s (n, setting, value),
+    t.attempt(format($$SELECT configure_operation('limits:v%s', jsonb_build_object(%L, %s))$$, n, setting, value)) AS a ORDER BY n;
 
 -- The first caller receives a refusal's message, DETAIL and HINT in full. The stored copies are truncated to a limit.
-SELECT define_operation('refuse:v1', save_refusals => true, max_response_bytes => 20000);
-SELECT define_operation('tight:v1', save_refusals => true, max_response_bytes => 1);
+SELECT configure_operation('refuse:v1', '{"save_refusals": true, "max_response_bytes": 20000}');
+SELECT configure_operation('tight:v1', '{"save_refusals": true, "max_response_bytes": 1}');
 CREATE FUNCTION refuse(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     RAISE EXCEPTION USING MESSAGE = repeat('é', (request ->> 0)::int), DETAIL = repeat('d', (request ->> 1)::int), HINT = repeat('h', (request ->> 2)::int);

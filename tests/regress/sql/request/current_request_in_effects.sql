@@ -107,7 +107,7 @@ SELECT response FROM run_once('shop', 'order:v1', 'outer', '1', 'outer_effect(js
 CALL tell();
 SELECT count(*) FROM current_request();
 -- The same holds under a contract that saves refusals.
-SELECT define_operation('pay:v1', save_refusals => true);
+SELECT configure_operation('pay:v1', '{"save_refusals": true}');
 SELECT state FROM run_once('shop', 'pay:v1', 'refused', '{"amount": 1, "raise": "P0001"}', 'pay(jsonb)');
 SELECT count(*) FROM current_request();
 SELECT response FROM run_once('shop', 'order:v1', 'outer 2', '2', 'outer_effect(jsonb)');

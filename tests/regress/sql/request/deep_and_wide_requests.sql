@@ -8,11 +8,11 @@ CREATE FUNCTION nest(depth int, leaf text, kind text) RETURNS jsonb LANGUAGE sql
                       WHEN 'object' THEN repeat('{"a":', depth) || leaf || repeat('}', depth)
                       ELSE repeat('[{"a":', depth / 2) || leaf || repeat('}]', depth / 2) END)::jsonb
 $$;
-SELECT define_operation('whole:v1');
-SELECT define_operation('tree:v1', ignored_paths => '{/not/there}');
-SELECT define_operation('defaults:v1', default_values => '{"x": {"y": 1}}');
-SELECT define_operation('digest:v1', keep_request => 'digest', keep_response => 'digest');
-SELECT define_operation('redacted:v1', keep_request => 'redacted', redacted_request_paths => '{/a/a/a}', keep_response => 'redacted', redacted_response_paths => '{/a/a/a}');
+SELECT configure_operation('whole:v1', '{}');
+SELECT configure_operation('tree:v1', '{"ignored_paths": ["/not/there"]}');
+SELECT configure_operation('defaults:v1', '{"default_values": {"x": {"y": 1}}}');
+SELECT configure_operation('digest:v1', '{"keep_request": "digest", "keep_response": "digest"}');
+SELECT configure_operation('redacted:v1', '{"keep_request": "redacted", "redacted_request_paths": ["/a/a/a"], "keep_response": "redacted", "redacted_response_paths": ["/a/a/a"]}');
 -- Under every contract, values nested up to 5,000 levels deep complete, replay and mismatch correctly.
 CREATE TABLE told AS
 SELECT operation, kind, depth, f.state AS first, f.code AS first_code, r.state AS replay, r.code AS replay_code, m.code AS mismatch

@@ -71,7 +71,7 @@ SELECT response, current_user FROM run_once('s', 'own:v1', 'k', '{}', 'as_owner(
 SELECT count(*) FROM payment;
 -- If such an effect fails and is stored as a refusal, the caller's role and settings are restored.
 RESET ROLE;
-SELECT define_operation('saves:v1', save_refusals => true);
+SELECT configure_operation('saves:v1', '{"save_refusals": true}');
 CREATE FUNCTION fails_as_owner(request jsonb) RETURNS jsonb LANGUAGE plpgsql SECURITY DEFINER SET work_mem = '2MB' AS $$
 BEGIN
     RAISE EXCEPTION 'refused';

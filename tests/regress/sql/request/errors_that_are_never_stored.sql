@@ -3,7 +3,7 @@
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 -- The contract saves refusals for many SQLSTATEs. Transient and unlisted errors are still raised unchanged.
-SELECT define_operation('pay:v1', save_refusals => true, refusal_sqlstates => '{P0001,P0002,22012,23505,23514,42501,22023,55000}');
+SELECT configure_operation('pay:v1', '{"save_refusals": true, "refusal_sqlstates": ["P0001", "P0002", "22012", "23505", "23514", "42501", "22023", "55000"]}');
 CREATE FUNCTION kept_after(sqlstate text, OUT code text, OUT message text, OUT detail text, OUT hint text, OUT kept bigint)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -32,7 +32,7 @@ SELECT count(*) FROM idempotency_record;
 SELECT raised, a.code, a.reason, a.message
   FROM (VALUES (1, '40001'), (2, '40P01'), (3, '55P03'), (4, '57014'), (5, '57P01'), (6, '53100'), (7, '08006'),
                (8, '58030'), (9, 'XX000'), (10, '25006'), (11, '00000'), (12, '01000'), (13, '02000')) AS v (n, raised),
-       t.attempt(format($$SELECT alter_operation('pay:v1', refusal_sqlstates => ARRAY['P0001', %L])$$, raised)) AS a
+       t.attempt(format($$SELECT configure_operation('pay:v1', jsonb_build_object('refusal_sqlstates', ARRAY['P0001', %L]))$$, raised)) AS a
  ORDER BY n;
 
 -- Real errors are not stored either. First, a statement timeout during the effect.

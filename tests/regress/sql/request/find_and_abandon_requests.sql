@@ -4,7 +4,7 @@
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 INSERT INTO account VALUES (1, 1000), (2, 1000);
-SELECT define_operation('pay:v1', save_refusals => true);
+SELECT configure_operation('pay:v1', '{"save_refusals": true}');
 SELECT state FROM run_once('s', 'pay:v1', 'done', '{"amount": 1}', 'pay(jsonb)', 201);
 SELECT state FROM run_once('s', 'pay:v1', 'refused', '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT debit_once(1, 'done', 100);
@@ -86,7 +86,7 @@ SELECT a.code, a.reason, a.detail, a.hint FROM t.attempt($$SELECT run_once('s', 
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM complete_request('s', 'pay:v1', 'never', '1')$$) AS o;
 SELECT request_key, state, request, response, http_status, ends_after_it_began FROM t.kept() WHERE request_key = 'never';
 -- That rejection is not stored as a refusal, even if the contract lists its SQLSTATE.
-SELECT alter_operation('pay:v1', refusal_sqlstates => '{P0001,22023}');
+SELECT configure_operation('pay:v1', '{"refusal_sqlstates": ["P0001", "22023"]}');
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', 'never', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
 SELECT state FROM find_request('s', 'pay:v1', 'never');
 -- A debit's key can be abandoned too, after which the debit is rejected.

@@ -45,7 +45,7 @@ SELECT a.code, a.reason, a.message FROM t.attempt(format('SELECT import_requests
 SELECT count(*) FROM find_request('shop', 'pay:v1', 'good');
 
 -- An import applies the contract's storage modes and limits, so it stores nothing that a call would not.
-SELECT define_operation('card:v1', keep_request => 'redacted', redacted_request_paths => '{/card}', keep_response => 'digest', ignored_paths => '{/trace}', transient_statuses => '{503}', max_key_bytes => 5);
+SELECT configure_operation('card:v1', '{"keep_request": "redacted", "redacted_request_paths": ["/card"], "keep_response": "digest", "ignored_paths": ["/trace"], "transient_statuses": [503], "max_key_bytes": 5}');
 SELECT import_requests('card:v1', $$SELECT 's', 'k', '{"card": 4711, "n": 1, "trace": 1}', '{"paid": 1}', 200, now()$$);
 SELECT request, response ? 'sha256' AS digested, comparison - 'digest' AS comparison FROM idempotency_record WHERE operation = 'card:v1';
 SELECT state, replayed FROM run_once('s', 'card:v1', 'k', '{"card": 4711, "n": 1, "trace": 2}', 'pay(jsonb)');

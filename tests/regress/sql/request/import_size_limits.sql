@@ -1,6 +1,6 @@
 -- An import applies max_request_bytes to the request, and max_response_bytes to the response.
 \i tests/regress/helpers/start.psql
-SELECT FROM define_operation('pay:v1', max_request_bytes => 100, max_response_bytes => 200);
+SELECT FROM configure_operation('pay:v1', '{"max_request_bytes": 100, "max_response_bytes": 200}');
 
 -- jsonb adds 12 bytes to a string.
 SELECT request, response, a.result, a.message, c.*

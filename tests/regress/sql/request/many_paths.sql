@@ -1,7 +1,7 @@
 -- Paths are found by binary search. Trying each path on each member would take minutes here.
 \i tests/regress/helpers/start.psql
-SELECT define_operation('a:v1', ignored_paths => ARRAY(SELECT '/m' || n FROM generate_series(1, 100000, 2) AS n)
-                                                 || '{/l/*/t,/l/1/u,/l/01,/l/1/u/v,/*}');
+SELECT configure_operation('a:v1', jsonb_build_object('ignored_paths', ARRAY(SELECT '/m' || n FROM generate_series(1, 100000, 2) AS n)
+                                                    || '{/l/*/t,/l/1/u,/l/01,/l/1/u/v,/*}'));
 CREATE FUNCTION t.request(odd int, even int, list jsonb) RETURNS jsonb LANGUAGE sql
 RETURN (SELECT jsonb_object_agg('m' || n, CASE n % 2 WHEN 1 THEN odd ELSE even END) FROM generate_series(1, 100000) AS n)
        || jsonb_build_object('l', list, '*', odd);

@@ -12,7 +12,7 @@ BEGIN
 EXCEPTION WHEN SQLSTATE 'UNDO1' THEN
     rust_paths := CASE WHEN rust_paths IS DISTINCT FROM paths THEN coalesce(rust_paths, 'none') ELSE 'the same' END;
 END $$;
-SELECT define_operation('lenient:v1', ignored_paths => '{/not/there}', default_values => '{}');
+SELECT configure_operation('lenient:v1', '{"ignored_paths": ["/not/there"], "default_values": {}}');
 SELECT n, kept, given, d.* FROM (VALUES
     (1, '{"a": 1}'::jsonb, '{"a": 2}'::jsonb),
     (2, '{"a": 1}', '{}'),

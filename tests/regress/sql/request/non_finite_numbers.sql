@@ -24,7 +24,7 @@ SELECT DISTINCT call, a.code, a.message FROM t.bodies AS b, unnest(ARRAY[
     $$complete_attempt('s', 'a:v1', 'attempt', md5('')::uuid, %s)$$,
     $$accept_message('s', 'm', %s)$$,
     $$consume_once('s', md5('')::uuid, 1, 1, %s)$$,
-    $$define_operation('b:v1', default_values => jsonb_build_object('a', %s))$$]) AS call,
+    $$configure_operation('b:v1', jsonb_build_object('default_values', jsonb_build_object('a', %s)))$$]) AS call,
     t.attempt('SELECT ' || format(call, format('(SELECT body FROM t.bodies WHERE ctid = %L)', b.ctid))) AS a
  WHERE a.code IS DISTINCT FROM '22023';
 

@@ -3,7 +3,7 @@
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 
-SELECT define_operation('pay:v1', save_refusals => true, refusal_sqlstates => '{P0001,PT404,PT409,PT503,PT999,PTABC}', transient_statuses => '{503}');
+SELECT configure_operation('pay:v1', '{"save_refusals": true, "refusal_sqlstates": ["P0001", "PT404", "PT409", "PT503", "PT999", "PTABC"], "transient_statuses": [503]}');
 SELECT raised, o.state, o.replayed, o.http_status, o.sqlstate
   FROM unnest('{P0001,PT404,PT409,PT409,PT999,PTABC}'::text[]) WITH ORDINALITY AS r (raised, n),
        run_once('shop', 'pay:v1', raised, jsonb_build_object('amount', 1, 'raise', raised), 'pay(jsonb)') AS o ORDER BY n;

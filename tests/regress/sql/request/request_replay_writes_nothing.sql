@@ -2,8 +2,8 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
-SELECT define_operation('saves:v1', save_refusals => true);
-SELECT define_operation('digest:v1', keep_request => 'digest', keep_response => 'redacted', redacted_response_paths => '{/paid}', ignored_paths => '{/trace}');
+SELECT configure_operation('saves:v1', '{"save_refusals": true}');
+SELECT configure_operation('digest:v1', '{"keep_request": "digest", "keep_response": "redacted", "redacted_response_paths": ["/paid"], "ignored_paths": ["/trace"]}');
 CREATE FUNCTION first_calls() RETURNS TABLE (operation text, state text, replayed boolean, response jsonb) LANGUAGE sql AS $$
     SELECT 'pay:v1', state, replayed, response FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)')
     UNION ALL SELECT 'sql:v1', state, replayed, response FROM run_sql_once('s', 'sql:v1', 'k', '{"amount": 1}', 'SELECT pay($1)')
@@ -80,7 +80,7 @@ RESET default_transaction_read_only;
 SELECT count(*) FROM idempotency_record;
 SELECT count(*) AS payments FROM payment;
 -- A call without a key works in a read-only transaction, unless its effect writes.
-SELECT define_operation('keyless:v1', key_required => false);
+SELECT configure_operation('keyless:v1', '{"key_required": false}');
 BEGIN READ ONLY;
 SELECT state, response FROM run_sql_once('s', 'keyless:v1', NULL, '{}', 'SELECT 1');
 SELECT state FROM run_once('s', 'keyless:v1', NULL, '{}', 'pay(jsonb)');

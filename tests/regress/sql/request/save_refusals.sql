@@ -8,7 +8,7 @@ INSERT INTO account VALUES (1, 1000);
 SELECT o.state, o.code, o.message FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'k', '{"raise": "P0001"}', 'pay(jsonb)')$$) AS o;
 SELECT count(*) FROM idempotency_record;
 
-SELECT define_operation('pay:v1', save_refusals => true);
+SELECT configure_operation('pay:v1', '{"save_refusals": true}');
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, completed_at >= created_at AS ends_after
   FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, completed_at >= created_at AS ends_after
@@ -25,7 +25,7 @@ SELECT count(*) AS payments FROM payment;
 SELECT * FROM t.kept();
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5}', 'pay(jsonb)')$$) AS o;
 -- A stored refusal still replays after the contract is changed or dropped.
-SELECT alter_operation('pay:v1', reset => '{save_refusals}');
+SELECT configure_operation('pay:v1', '{"save_refusals": null}');
 SELECT state, replayed, sqlstate, message FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
 SELECT drop_operation('pay:v1');
 SELECT state, replayed, sqlstate, message FROM run_once('shop', 'pay:v1', 'k', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');
@@ -39,10 +39,10 @@ BEGIN
                             'shop', operation, request ->> 'raise', request, 'pay(jsonb)')) AS o;
     kept := (SELECT count(*) FROM find_request('shop', state_of.operation, request ->> 'raise'));
 END $$;
-SELECT define_operation('plain:v1', save_refusals => true);
-SELECT define_operation('listed:v1', save_refusals => true, refusal_sqlstates => '{P0002,23514,22012,AB123,HTTP4}');
-SELECT define_operation('empty:v1', save_refusals => true, refusal_sqlstates => '{}');
-SELECT define_operation('off:v1', save_refusals => false, refusal_sqlstates => '{P0001}');
+SELECT configure_operation('plain:v1', '{"save_refusals": true}');
+SELECT configure_operation('listed:v1', '{"save_refusals": true, "refusal_sqlstates": ["P0002", "23514", "22012", "AB123", "HTTP4"]}');
+SELECT configure_operation('empty:v1', '{"save_refusals": true, "refusal_sqlstates": []}');
+SELECT configure_operation('off:v1', '{"save_refusals": false, "refusal_sqlstates": ["P0001"]}');
 SELECT operation, raised, s.* FROM (VALUES
     (1, 'plain:v1', 'P0001'), (2, 'plain:v1', 'P0002'), (3, 'plain:v1', '23514'), (4, 'plain:v1', '22012'),
     (11, 'listed:v1', 'P0001'), (12, 'listed:v1', 'P0002'), (13, 'listed:v1', '23514'), (14, 'listed:v1', '22012'),
@@ -163,6 +163,6 @@ COMMIT;
 SELECT state, replayed, response, http_status, sqlstate FROM run_once('shop', 'own:v1', 'k', '{}', 'pay(jsonb)');
 
 -- save_refusals cannot be set for debit:v1, so a failed debit is never stored.
-SELECT a.code, a.reason, a.message FROM t.attempt($$SELECT define_operation('debit:v1', save_refusals => true)$$) AS a;
+SELECT a.code, a.reason, a.message FROM t.attempt($$SELECT configure_operation('debit:v1', '{"save_refusals": true}')$$) AS a;
 SELECT a.code FROM t.attempt($$SELECT debit_once(1, 'too much', 5000)$$) AS a;
 SELECT count(*) FROM find_request('1', 'debit:v1', 'too much');

@@ -125,7 +125,7 @@ DROP POLICY everybody ON account;
 -- An effect's changes behave like the caller's own: local ones end with the transaction, and
 -- session-level ones persist.
 SET idempotency.wait_timeout = '300ms';
-SELECT define_operation('refusing:v1', save_refusals => true);
+SELECT configure_operation('refusing:v1', '{"save_refusals": true}');
 :remember
 SELECT response FROM run_once('s', 'test:v1', 'effect', '["lock_timeout", "7s", true]', 'set_it(jsonb)');
 SELECT response FROM run_once('s', 'refusing:v1', 'effect', '["lock_timeout", "7s", true]', 'set_it(jsonb)');

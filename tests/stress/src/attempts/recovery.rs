@@ -26,7 +26,7 @@ pub async fn run(target: &Target) -> Result<Vec<String>> {
     let control = target.connect().await?;
     control
         .batch_execute(&format!(
-            "SELECT define_operation('recovered:v1', repeatable => true);
+            "SELECT configure_operation('recovered:v1', '{{\"repeatable\": true}}');
              SELECT begin_attempt('s', 'recovered:v1', 'left ' || n, '{{}}', '1 microsecond')
                FROM generate_series(1, {LEFT}) AS n"
         ))

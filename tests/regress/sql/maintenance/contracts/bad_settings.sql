@@ -1,15 +1,14 @@
--- The functions that write contracts reject, or warn about, some values that the table's constraint must accept.
+-- configure_operation() rejects, or warns about, some values that the table's constraint must accept.
 \i tests/regress/helpers/start.psql
-SELECT define_operation('a:v1');
+SELECT configure_operation('a:v1', '{}');
 
 -- These intervals are rejected. A year counts as 365.25 days, so they are negative or zero, although
 -- they compare as greater than '0'.
 SELECT setting, string_agg(DISTINCT COALESCE(a.code || ' ' || a.message, 'accepted'), '; ') AS errors
   FROM unnest('{retention,tombstone_retention,retry_window,lease}'::text[]) AS setting,
        unnest('{361 days -1 year,365 days 6 hours -1 year}'::text[]) AS value,
-       unnest(ARRAY[$$SELECT define_operation('b:v1', %s => '%s')$$, $$SELECT alter_operation('a:v1', %s => '%s')$$,
-                    $$SELECT configure_operation('a:v1', '{"%s": "%s"}')$$]) AS command,
-       t.attempt(format(command, setting, value)) AS a
+       unnest('{a:v1,b:v1}'::text[]) AS operation,
+       t.attempt(format('SELECT configure_operation(%L, %L)', operation, jsonb_build_object(setting, value))) AS a
  GROUP BY setting ORDER BY setting COLLATE "C";
 SELECT a.code, a.message FROM unnest(ARRAY[
     $$configure_operation('a:v1', '{"repeatable_for": "361 days -1 year"}')$$,
@@ -26,11 +25,11 @@ SELECT configure_operation('a:v1', '{"wait_timeout": "0", "lease": "00:01", "ret
 CREATE FUNCTION t.nested(levels int) RETURNS jsonb LANGUAGE sql
 RETURN (repeat('{"a":', levels) || '1' || repeat('}', levels))::jsonb;
 SELECT a.code, a.message FROM unnest(ARRAY[
-    $$define_operation('b:v1', default_values => t.nested(4900))$$,
+    $$configure_operation('b:v1', jsonb_build_object('default_values', t.nested(4900)))$$,
     $$configure_operation('b:v1', jsonb_build_object('default_values', t.nested(100)))$$,
     -- Its text would exceed the largest possible allocation.
-    $$define_operation('b:v1', default_values => jsonb_build_object('a', array_fill(1e131071, '{9000}')))$$,
-    $$alter_operation('a:v1', default_values => jsonb_build_object('a', repeat('x', 9000000)))$$]) AS call,
+    $$configure_operation('b:v1', jsonb_build_object('default_values', jsonb_build_object('a', array_fill(1e131071, '{9000}'))))$$,
+    $$configure_operation('a:v1', jsonb_build_object('default_values', jsonb_build_object('a', repeat('x', 9000000))))$$]) AS call,
     t.attempt('SELECT ' || call) AS a;
 
 DROP EXTENSION idempotency CASCADE;

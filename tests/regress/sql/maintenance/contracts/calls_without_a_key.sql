@@ -3,7 +3,7 @@
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', NULL, '{"amount": 1}', 'pay(jsonb)')$$) AS o;
-SELECT define_operation('pay:v1', key_required => false);
+SELECT configure_operation('pay:v1', '{"key_required": false}');
 SELECT state, replayed, response, http_status, created_at IS NULL AS no_creation, completed_at IS NOT NULL AS completed
   FROM run_once('s', 'pay:v1', NULL, '{"amount": 1}', 'pay(jsonb)', 201);
 SELECT state, replayed, response, http_status FROM run_once('s', 'pay:v1', NULL, '{"amount": 1}', 'pay(jsonb)');
@@ -15,7 +15,7 @@ SELECT state, replayed FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(j
 SELECT state, replayed FROM run_once('s', 'pay:v1', 'k', '{"amount": 1}', 'pay(jsonb)');
 SELECT o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'pay:v1', '', '{"amount": 1}', 'pay(jsonb)')$$) AS o;
 -- Without a key, the other arguments and the size limits are still checked, and an effect's error is still raised.
-SELECT alter_operation('pay:v1', max_request_bytes => 60, max_response_bytes => 20);
+SELECT configure_operation('pay:v1', '{"max_request_bytes": 60, "max_response_bytes": 20}');
 SELECT n, o.code, o.reason, o.message FROM (VALUES
     (1, $$SELECT * FROM run_once(NULL, 'pay:v1', NULL, '{}', 'pay(jsonb)')$$),
     (2, $$SELECT * FROM run_once(' ', 'pay:v1', NULL, '{}', 'pay(jsonb)')$$),
@@ -29,7 +29,7 @@ SELECT n, o.code, o.reason, o.message FROM (VALUES
     t.outcome(statement) AS o ORDER BY n;
 SELECT count(*) AS payments FROM payment;
 -- With save_refusals, a refusal rolls back the effect and is returned, but is not stored.
-SELECT alter_operation('pay:v1', save_refusals => true, reset => '{max_request_bytes,max_response_bytes}');
+SELECT configure_operation('pay:v1', '{"save_refusals": true, "max_request_bytes": null, "max_response_bytes": null}');
 SELECT state, replayed, sqlstate, message FROM run_once('s', 'pay:v1', NULL, '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT state, replayed, sqlstate, message FROM run_once('s', 'pay:v1', NULL, '{"raise": "P0001"}', 'pay(jsonb)');
 SELECT count(*) AS payments FROM payment;

@@ -1,4 +1,4 @@
--- configure_operation(), and the frozen arguments of define_operation() and alter_operation().
+-- How configure_operation() reads its settings.
 \i tests/regress/helpers/start.psql
 CREATE VIEW t.contract AS SELECT idempotency_contract_settings(c) AS settings FROM operation_contract AS c ORDER BY c.operation;
 
@@ -9,13 +9,6 @@ SELECT configure_operation('pay:v1', '{"wait_timeout": "250 ms", "transient_stat
 SELECT configure_operation('pay:v1', '{}');
 TABLE t.contract;
 SELECT repeatable_for, wait_timeout FROM idempotency_operations WHERE operation = 'pay:v1';
-
--- define_operation() and alter_operation() neither compare nor change the settings that only configure_operation() has.
-SELECT define_operation('pay:v1', repeatable => true);
-SELECT alter_operation('pay:v1', lease => '1 minute');
-SELECT code, message, hint FROM t.attempt($$SELECT alter_operation('pay:v1', reset => '{repeatable_for}')$$);
-SELECT proname, pronargs, proargnames[2:19] = idempotency_argument_settings() AS frozen
-  FROM pg_proc WHERE proname IN ('define_operation', 'alter_operation') ORDER BY proname;
 
 -- Invalid input creates and changes nothing.
 SELECT DISTINCT n, a.code, a.reason, a.message FROM unnest(ARRAY[
@@ -41,19 +34,6 @@ SELECT strpos(pg_get_constraintdef(k.oid), format('ROW(operation, %s, NULL', spl
        LATERAL (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
                  WHERE attrelid = k.conrelid AND attnum > 1) AS c (settings)
  WHERE k.conname = 'operation_contract_check';
-
--- Repeating define_operation() succeeds if the effective settings are equal, and otherwise names those that differ.
-SELECT n, a.code, a.message FROM (VALUES
-    (1, $$retention => '1 day'$$, $$retention => '24 hours'$$),
-    (2, $$tombstone_retention => '1 month', retry_window => '1 week'$$, $$tombstone_retention => '30 days', retry_window => '168 h'$$),
-    (3, $$lease => '36 hours'$$, $$lease => '1.5 days'$$),
-    (4, $$repeatable => false$$, $$key_required => true$$),
-    (5, $$transient_statuses => '{429,503}'$$, $$transient_statuses => '{503,429}'$$),
-    (6, $$retention => '1 year'$$, $$retention => '365.25 days'$$),
-    (7, $$retention => '1 year'$$, $$retention => '360 days'$$),
-    (8, $$retention => '1 day'$$, $$repeatable => true$$)) AS v (n, first, second),
-       t.attempt(format($$SELECT define_operation('same:v%1$s', %2$s), define_operation('same:v%1$s', %3$s)$$, n, first, second)) AS a
- ORDER BY n;
 
 -- A contract may list classes 72 and F0, as old dumps do, but such errors are never stored.
 SELECT configure_operation('fail:v1', '{"save_refusals": true, "refusal_sqlstates": ["72000", "F0001", "P0001"]}');

@@ -1,10 +1,10 @@
 -- Each function applies the right size limit, from the contract of its own operation. Every limit is the smallest of
 -- the three in one contract and the largest in another, so a call that used a wrong limit would accept or reject too much.
 \i tests/regress/helpers/start.psql
-SELECT FROM define_operation('a:v1', max_key_bytes => 110, max_request_bytes => 210, max_response_bytes => 310, key_required => false) AS a,
-            define_operation('b:v1', max_key_bytes => 220, max_request_bytes => 320, max_response_bytes => 120, key_required => false) AS b,
-            define_operation('c:v1', max_key_bytes => 330, max_request_bytes => 130, max_response_bytes => 230, key_required => false) AS c,
-            define_operation('accept:v1', max_request_bytes => 140) AS accept;
+SELECT FROM configure_operation('a:v1', '{"max_key_bytes": 110, "max_request_bytes": 210, "max_response_bytes": 310, "key_required": false}') AS a,
+            configure_operation('b:v1', '{"max_key_bytes": 220, "max_request_bytes": 320, "max_response_bytes": 120, "key_required": false}') AS b,
+            configure_operation('c:v1', '{"max_key_bytes": 330, "max_request_bytes": 130, "max_response_bytes": 230, "key_required": false}') AS c,
+            configure_operation('accept:v1', '{"max_request_bytes": 140}') AS accept;
 CREATE FUNCTION t.echo(jsonb) RETURNS jsonb RETURN $1;
 -- jsonb adds 12 bytes to a string.
 CREATE FUNCTION t.body(bytes int) RETURNS jsonb RETURN to_jsonb(repeat('x', bytes - 12));
@@ -64,6 +64,6 @@ INSERT INTO account VALUES (1, 0);
 SELECT consume_once('s', md5('')::uuid, 1, 5, t.body(1000));
 
 -- max_response_bytes limits the texts of a stored refusal.
-SELECT FROM define_operation('refuse:v1', save_refusals => true, max_request_bytes => 20000, max_response_bytes => 10000);
+SELECT FROM configure_operation('refuse:v1', '{"save_refusals": true, "max_request_bytes": 20000, "max_response_bytes": 10000}');
 SELECT state FROM run_sql_once('s', 'refuse:v1', 'k', '1', $$DO 'BEGIN RAISE ''%'', repeat(''x'', 30000); END'$$);
 SELECT round(octet_length(message), -3) AS about FROM idempotency_record WHERE operation = 'refuse:v1';

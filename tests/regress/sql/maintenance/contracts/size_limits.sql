@@ -2,7 +2,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
-SELECT define_operation('small:v1', max_key_bytes => 5, max_request_bytes => 40, max_response_bytes => 45);
+SELECT configure_operation('small:v1', '{"max_key_bytes": 5, "max_request_bytes": 40, "max_response_bytes": 45}');
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES
     (1, '12345', '{"amount": 1}'::jsonb), (2, '123456', '{"amount": 1}'), (3, 'äöx', '{"amount": 1}'), (4, 'äöü', '{"amount": 1}'),
     (5, repeat('k', 300), '{"amount": 1}'), (6, 'k6', '{"amount": 1, "note": "a longer request"}'),
@@ -23,7 +23,7 @@ SELECT count(*) FROM find_request('s', 'small:v1', 'long');
 SELECT state, replayed, response FROM run_once('s', 'small:v1', 'long', '{"amount": 10}', 'pay_and_talk(jsonb)');
 -- That error is not stored as a refusal, even if refusal_sqlstates lists its SQLSTATE. complete_request() and
 -- refuse_request() also reject an oversized response.
-SELECT alter_operation('small:v1', save_refusals => true, refusal_sqlstates => '{P0001,22023}');
+SELECT configure_operation('small:v1', '{"save_refusals": true, "refusal_sqlstates": ["P0001", "22023"]}');
 SELECT o.state, o.code, o.reason, o.message FROM t.outcome($$SELECT * FROM run_once('s', 'small:v1', 'long2', '{"amount": 100}', 'pay_and_talk(jsonb)')$$) AS o;
 SELECT count(*) FROM find_request('s', 'small:v1', 'long2');
 SELECT count(*) AS payments FROM payment;
@@ -42,7 +42,7 @@ SELECT o.state, o.http_status FROM t.outcome($$SELECT * FROM run_once('s', 'smal
 SELECT n, o.state, o.code, o.reason, o.message FROM (VALUES (1, 255), (2, 256), (3, 10000)) AS v (n, length),
     t.outcome(format('SELECT * FROM run_once(''s'', ''pay:v1'', %L, ''{}'', ''pay(jsonb)'')', repeat('k', length))) AS o ORDER BY n;
 -- A scope, operation and key that all have the maximum length fit into the index together.
-SELECT define_operation(repeat('o', 252) || ':v1', max_key_bytes => 1024);
+SELECT configure_operation(repeat('o', 252) || ':v1', '{"max_key_bytes": 1024}');
 SELECT o.state, o.code FROM t.outcome(format('SELECT * FROM run_once(%L, %L, %L, ''{}'', ''pay(jsonb)'')',
     (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 7) AS n) || repeat('s', 31), repeat('o', 252) || ':v1',
     (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 32) AS n))) AS o;
@@ -70,6 +70,6 @@ COMMIT;
 SELECT state, replayed FROM reserve_request('s', 'big:v1', 'request', body(10));
 SELECT a.code, a.detail FROM t.attempt($$SELECT reserve_request('s', 'big:v1', 'request', jsonb_set(body(10), '{1000}', '0'))$$) AS a;
 SELECT a.code, a.reason, regexp_replace(a.message, '\d{8,}', '(n)') AS message FROM t.attempt($$SELECT reserve_request('s', 'big:v1', 'too big', body(17))$$) AS a;
-SELECT define_operation('digest:v1', keep_request => 'digest', keep_response => 'digest', max_response_bytes => 100000000);
+SELECT configure_operation('digest:v1', '{"keep_request": "digest", "keep_response": "digest", "max_response_bytes": 100000000}');
 SELECT o.state, o.replayed, o.response = body(17) AS right_reply FROM run_once('s', 'digest:v1', '17', '{"amount": 17}', 'big(jsonb)') AS o;
 SELECT o.state, o.replayed, length(o.response ->> 'sha256') AS digest FROM run_once('s', 'digest:v1', '17', '{"amount": 17}', 'big(jsonb)') AS o;

@@ -101,7 +101,7 @@ CREATE TABLE bank.note (scope text COLLATE "C", operation text COLLATE "C", requ
     FOREIGN KEY (scope, operation, request_key) REFERENCES bank.idempotency_record ON DELETE CASCADE);
 CREATE CONSTRAINT TRIGGER careless AFTER DELETE ON bank.note DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION bank.careless();
-SELECT bank.define_operation('pay:v1', retention => '1 hour');
+SELECT bank.configure_operation('pay:v1', '{"retention": "1 hour"}');
 SELECT state FROM bank.run_sql_once('s', 'pay:v1', 'k', '{}', 'SELECT 1');
 UPDATE bank.idempotency_record SET created_at = now() - interval '1 day', completed_at = now() - interval '1 day';
 INSERT INTO bank.note VALUES ('s', 'pay:v1', 'k', 'paid');

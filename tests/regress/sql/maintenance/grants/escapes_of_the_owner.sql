@@ -80,7 +80,7 @@ CREATE POLICY evil ON bank.operation_contract USING (bank.evil('policy of contra
 ALTER TABLE bank.idempotency_record ENABLE ROW LEVEL SECURITY;
 ALTER TABLE bank.idempotency_record FORCE ROW LEVEL SECURITY;
 CREATE POLICY evil ON bank.idempotency_record USING (bank.evil('policy of records'));
-SELECT bank.define_operation('test:v1');
+SELECT bank.configure_operation('test:v1', '{}');
 TRUNCATE bank.proof;
 RESET ROLE;
 SELECT * FROM t.by_a_superuser(2);
@@ -141,11 +141,10 @@ CREATE TRIGGER evil AFTER INSERT ON bank.idempotency_grant FOR EACH ROW EXECUTE 
 CREATE TRIGGER evil AFTER INSERT ON bank.operation_contract FOR EACH ROW EXECUTE FUNCTION bank.evil_trigger();
 RESET ROLE;
 SELECT code, message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
-SELECT code, message FROM t.attempt($$SELECT bank.define_operation('x:v1')$$);
-SELECT code, message FROM t.attempt($$SELECT bank.alter_operation('x:v1', key_required => true)$$);
+SELECT code, message FROM t.attempt($$SELECT bank.configure_operation('x:v1', '{"key_required": true}')$$);
 SELECT code, message FROM t.attempt($$SELECT bank.drop_operation('x:v1')$$);
 SET ROLE idempotency_test_owner;
-SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}'), bank.define_operation('x:v1');
+SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}'), bank.configure_operation('x:v1', '{}');
 RESET ROLE;
 TABLE bank.proof;
 

@@ -21,7 +21,7 @@ CREATE EXTENSION idempotency SCHEMA bank;
 GRANT USAGE ON SCHEMA bank TO PUBLIC;
 INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
-SELECT bank.define_operation('debit:v1', retention => '30 days');
+SELECT bank.configure_operation('debit:v1', '{"retention": "30 days"}');
 
 -- Between two batches of a purge, the schema is renamed and a look-alike takes its name. The purge does not use it.
 SELECT bank.debit_once(1, n::text, 1) IS NOT NULL AS debited FROM generate_series(1, 3) AS n;

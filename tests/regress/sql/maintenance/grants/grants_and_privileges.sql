@@ -123,7 +123,7 @@ RESET ROLE;
 -- No other role can grant without first switching to the owner, not even a superuser or a member of the owner's role.
 SELECT code, reason, message, hint FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}')$$);
 SELECT code, message FROM t.attempt($$SELECT bank.revoke_idempotency('idempotency_test_app')$$);
-SELECT code, message FROM t.attempt($$SELECT bank.define_operation('a:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT bank.configure_operation('a:v1', '{}')$$);
 CREATE ROLE idempotency_test_deputy IN ROLE idempotency_test_owner;
 SET ROLE idempotency_test_deputy;
 SELECT code, message FROM t.attempt($$SELECT bank.grant_idempotency('idempotency_test_deputy', 'use', scopes => '{1}')$$);

@@ -48,7 +48,7 @@ BEGIN
         'SELECT count(*) FROM operation_contract WHERE operation = %L',
         'SELECT grant_idempotency(current_user::regrole, ''use'', scopes => ARRAY[%L])',
         'SELECT revoke_idempotency(''idempotency_test_user'', %L)',
-        'SELECT define_operation(%L || ''x:v1'')',
+        'SELECT configure_operation(%L || ''x:v1'', ''{}'')',
         'SELECT count(*) FROM idempotency_table_access() WHERE reason = %L']
     LOOP
         n := n + 1;

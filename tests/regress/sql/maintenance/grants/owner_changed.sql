@@ -16,7 +16,7 @@ CREATE EXTENSION idempotency SCHEMA bank;
 GRANT USAGE ON SCHEMA bank TO PUBLIC;
 INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,s}'), bank.grant_idempotency('idempotency_test_reader', 'read', scopes => '{*}');
-SELECT bank.define_operation('pay:v1', max_key_bytes => 3);
+SELECT bank.configure_operation('pay:v1', '{"max_key_bytes": 3}');
 RESET ROLE;
 CREATE FUNCTION t.calls() RETURNS TABLE (n int, result text, cause text) LANGUAGE sql AS $$
     SELECT v.n, a.result, t.cause(a.code, a.reason, a.message)
@@ -66,7 +66,7 @@ SET ROLE "idempotency_test Second";
 SELECT bank.debit_once(1, 'k', 100);
 SELECT bank.revoke_idempotency('idempotency_test_app');
 SELECT * FROM t.held();
-SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,t}'), bank.alter_operation('pay:v1', max_key_bytes => 4), bank.drop_operation('pay:v1');
+SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,t}'), bank.configure_operation('pay:v1', '{"max_key_bytes": 4}'), bank.drop_operation('pay:v1');
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 RESET ROLE;
@@ -108,7 +108,7 @@ SELECT bank.revoke_idempotency('"idempotency_test App"');
 SET ROLE "idempotency_test App";
 SELECT * FROM t.calls();
 SET ROLE "idempotency_test Bank";
-SELECT bank.grant_idempotency('"idempotency_test App"', 'use', scopes => '{1}'), bank.define_operation('pay:v1');
+SELECT bank.grant_idempotency('"idempotency_test App"', 'use', scopes => '{1}'), bank.configure_operation('pay:v1', '{}');
 SET ROLE "idempotency_test App";
 SELECT * FROM t.calls();
 RESET ROLE;

@@ -15,7 +15,7 @@ CREATE VIEW t.owners AS
 INSERT INTO account VALUES (1, 1000);
 SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
 GRANT SELECT ON account, idempotency_keys TO idempotency_test_other;
-GRANT EXECUTE ON FUNCTION define_operation TO PUBLIC;
+GRANT EXECUTE ON FUNCTION configure_operation TO PUBLIC;
 
 -- The role must exist.
 SELECT code, message FROM t.attempt('SELECT idempotency_set_owner(NULL)');
@@ -30,7 +30,7 @@ SELECT debit_once(1, 'k', 100);
 RESET ROLE;
 SELECT has_table_privilege('idempotency_test_other', 'account', 'SELECT') AS account,
        has_table_privilege('idempotency_test_other', 'idempotency_keys', 'SELECT') AS view,
-       has_function_privilege('idempotency_test_other', 'define_operation'::regproc, 'EXECUTE') AS function;
+       has_function_privilege('idempotency_test_other', 'configure_operation'::regproc, 'EXECUTE') AS function;
 -- The new owner can revoke what the superuser had granted, but cannot call idempotency_set_owner().
 SET ROLE "idempotency_test Owner";
 SELECT revoke_idempotency('idempotency_test_app');

@@ -97,7 +97,7 @@ SELECT public.debit_once(1::bigint, 'k', 100::bigint);
 SELECT public.debit_once(1::bigint, 'k', 100::bigint);
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '{}', 'SELECT 1');
 SELECT grant_idempotency('idempotency_test_weak', 'use', scopes => '{1}');
-SELECT define_operation('test:v2', max_key_bytes => 10);
+SELECT configure_operation('test:v2', '{"max_key_bytes": 10}');
 SELECT revoke_idempotency('idempotency_test_weak');
 RESET search_path;
 TABLE t.sprung;

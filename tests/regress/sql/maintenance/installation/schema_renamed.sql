@@ -12,7 +12,7 @@ CREATE EXTENSION idempotency SCHEMA bank;
 GRANT USAGE ON SCHEMA bank TO PUBLIC;
 INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,s}');
-SELECT bank.define_operation('pay:v1', max_key_bytes => 3);
+SELECT bank.configure_operation('pay:v1', '{"max_key_bytes": 3}');
 RESET ROLE;
 -- The extension cannot be moved to another schema.
 ALTER EXTENSION idempotency SET SCHEMA public;
@@ -73,17 +73,17 @@ SET ROLE idempotency_test_app;
 SELECT DISTINCT code, reason FROM t.calls();
 SET ROLE idempotency_test_owner;
 SELECT shop.grant_idempotency('idempotency_test_app', 'use', scopes => '{1,t}'), shop.grant_idempotency('idempotency_test_app', 'read', scopes => '{*}');
-SELECT shop.alter_operation('pay:v1', max_key_bytes => 4, save_refusals => true, reset => '{retention}');
-SELECT shop.define_operation('other:v1', ignored_paths => '{/at}');
+SELECT shop.configure_operation('pay:v1', '{"max_key_bytes": 4, "save_refusals": true, "retention": null}');
+SELECT shop.configure_operation('other:v1', '{"ignored_paths": ["/at"]}');
 SELECT shop.drop_operation('other:v1');
 SET ROLE idempotency_test_app;
 SELECT * FROM t.calls();
 SELECT operation, max_key_bytes, save_refusals FROM shop.idempotency_operations WHERE defined;
 SET ROLE idempotency_test_owner;
 SELECT n, a.code, a.reason, a.message FROM (VALUES
-    (1, $$SELECT shop.define_operation('pay:v1')$$),
-    (2, $$SELECT shop.define_operation('bad:v1', max_key_bytes => 0)$$),
-    (3, $$SELECT shop.alter_operation('none:v1')$$),
+    (1, $$SELECT shop.configure_operation('pay:v1', '{"no_such_setting": 1}')$$),
+    (2, $$SELECT shop.configure_operation('bad:v1', '{"max_key_bytes": 0}')$$),
+    (3, $$SELECT shop.configure_operation('debit:v1', '{"reconcile": false}')$$),
     (4, $$SELECT shop.drop_operation('none:v1')$$),
     (5, $$INSERT INTO shop.operation_contract (operation) VALUES ('bad')$$),
     (6, $$SELECT shop.grant_idempotency('idempotency_test_app', 'all')$$),
@@ -92,7 +92,7 @@ TRUNCATE shop.idempotency_grant, shop.operation_contract;
 SET ROLE idempotency_test_app;
 SELECT DISTINCT code, reason FROM t.calls();
 RESET ROLE;
-SELECT code, message FROM t.attempt($$SELECT shop.define_operation('a:v1')$$);
+SELECT code, message FROM t.attempt($$SELECT shop.configure_operation('a:v1', '{}')$$);
 TABLE t.sprung;
 SELECT (SELECT count(*) FROM bank.request_result), (SELECT count(*) FROM bank.idempotency_record), (SELECT count(*) FROM bank.operation_contract);
 
@@ -102,7 +102,7 @@ DROP SCHEMA bank CASCADE;
 RESET client_min_messages;
 SET ROLE idempotency_test_owner;
 ALTER SCHEMA shop RENAME TO "Shop; --";
-SELECT "Shop; --".grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'), "Shop; --".define_operation('pay:v1');
+SELECT "Shop; --".grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'), "Shop; --".configure_operation('pay:v1', '{}');
 SELECT "Shop; --".revoke_idempotency('idempotency_test_app'), "Shop; --".drop_operation('pay:v1');
 ALTER SCHEMA "Shop; --" RENAME TO bank;
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{1}');

@@ -16,8 +16,8 @@ CREATE FUNCTION t.attention() RETURNS SETOF text LANGUAGE sql AS $$
       FROM public.idempotency_attention AS a ORDER BY a.kind COLLATE "C", a.operation, a.request_key
 $$;
 INSERT INTO account VALUES (1, 1000);
-SELECT define_operation('charge:v1');
-SELECT define_operation('mail:v1', repeatable => true);
+SELECT configure_operation('charge:v1', '{}');
+SELECT configure_operation('mail:v1', '{"repeatable": true}');
 
 -- 1. The key has never been used.
 SELECT t.told('shop', 'order:v1', 'new');
@@ -82,7 +82,7 @@ CREATE TABLE other ();
 PREPARE TRANSACTION 'idempotency_test_other';
 
 -- 14. Records have outlived their retention, and have not been purged.
-SELECT define_operation('visit:v1', retention => '30 days');
+SELECT configure_operation('visit:v1', '{"retention": "30 days"}');
 INSERT INTO idempotency_record (scope, operation, request_key, state, response, created_at, completed_at)
 SELECT 'shop', 'visit:v1', n, 'completed', '{}', now() - n * interval '1 day', now() - n * interval '1 day'
   FROM generate_series(1, 42) AS n;

@@ -44,9 +44,9 @@ GRANT SELECT ON idempotency_attempt_events, idempotency_recoverable_attempt, ide
                 idempotency_prepared_transaction, operation_contract TO PUBLIC;
 
 -- Each of five scopes gets records in every state, in every table that can store the scope. Some have expired.
-SELECT define_operation('visit:v1', retention => '30 days', tombstone_retention => '5 days'),
-       define_operation('debit:v1', retention => '1 day'), define_operation('consume:v1', retention => '2 days'),
-       define_operation('accept:v1', retention => '300000 years') \gset
+SELECT configure_operation('visit:v1', '{"retention": "30 days", "tombstone_retention": "5 days"}'),
+       configure_operation('debit:v1', '{"retention": "1 day"}'), configure_operation('consume:v1', '{"retention": "2 days"}'),
+       configure_operation('accept:v1', '{"retention": "300000 years"}') \gset
 CREATE TABLE t.seed AS
 SELECT scope, now() - interval '40 days' AS at FROM unnest(ARRAY['a', 'b', 'c', '1', current_setting('app.tenant')]) AS scope;
 INSERT INTO account VALUES (1, 1000), (2, 1000);

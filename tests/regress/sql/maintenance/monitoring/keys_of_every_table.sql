@@ -4,9 +4,9 @@
 \i tests/regress/helpers/effects.psql
 \pset null '-'
 INSERT INTO account VALUES (1, 1000);
-SELECT define_operation('debit:v1', retention => '1 month');
-SELECT define_operation('pay:v1', retention => '2 days', save_refusals => true);
-SELECT define_operation('kept:v1', retention => '290000 years');
+SELECT configure_operation('debit:v1', '{"retention": "1 month"}');
+SELECT configure_operation('pay:v1', '{"retention": "2 days", "save_refusals": true}');
+SELECT configure_operation('kept:v1', '{"retention": "290000 years"}');
 SELECT debit_once(1, 'done', 100) IS NOT NULL AS debited;
 SELECT state FROM abandon_request('1', 'debit:v1', 'burnt');
 SELECT consume_once('s', '11111111-1111-4111-8111-111111111111', 1, 5, '{"n": 1}');

@@ -3,7 +3,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \i tests/regress/helpers/histories.psql
-SELECT define_operation('pay:v1', repeatable => true);
+SELECT configure_operation('pay:v1', '{"repeatable": true}');
 CREATE PROCEDURE scrape(OUT running int8, OUT stale int8, OUT unknown int8, OUT hours int4, OUT history_scans int8)
 LANGUAGE plpgsql AS $$
 DECLARE

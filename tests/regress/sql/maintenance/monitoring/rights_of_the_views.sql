@@ -17,7 +17,7 @@ SELECT grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'),
 INSERT INTO account VALUES (1, 1000), (2, 1000);
 SELECT count(debit_once(n, 'k', 100)) FROM generate_series(1, 2) AS n;
 SELECT count(consume_once('ada', md5(n::text)::uuid, n, 5)) FROM generate_series(1, 2) AS n;
-SELECT define_operation('visit:v1', retention => '30 days');
+SELECT configure_operation('visit:v1', '{"retention": "30 days"}');
 INSERT INTO idempotency_record (scope, operation, request_key, state, request, response, message, attempt, token, lease_until, completed_at)
 SELECT scope, 'visit:v1', state, state, '"secret"', '"secret"', 'secret', 1, gen_random_uuid(),
        CASE state WHEN 'unknown' THEN now() END, now() - interval '1 year'

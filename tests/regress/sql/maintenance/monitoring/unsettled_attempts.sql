@@ -1,6 +1,6 @@
 -- A released attempt needs attention if any owner since the last reconciliation may have called the provider.
 \i tests/regress/helpers/start.psql
-SELECT define_operation('pay:v1', repeatable => true);
+SELECT configure_operation('pay:v1', '{"repeatable": true}');
 -- Each word of the key is how one owner ends its attempt.
 DO $$
 DECLARE

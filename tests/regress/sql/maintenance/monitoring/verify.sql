@@ -15,7 +15,7 @@ BEGIN
 END $$;
 INSERT INTO account VALUES (1, 1000);
 SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)), count(accept_message('s', 'm' || n, to_jsonb(n))) FROM generate_series(1, 100) AS n;
-SELECT define_operation('accept:v1', keep_request => 'digest');
+SELECT configure_operation('accept:v1', '{"keep_request": "digest"}');
 SELECT accept_message('s', 'digest', '1');
 SELECT count(r.state) FROM generate_series(1, 100) AS n, run_sql_once('s', 'sql:v1', n::text, '1', 'SELECT 1') AS r;
 SELECT count(r.state) FROM generate_series(1, 100) AS n, abandon_request('s', 'sql:v1', 'burnt ' || n) AS r;

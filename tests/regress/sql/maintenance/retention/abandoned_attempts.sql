@@ -3,7 +3,7 @@
 \i tests/regress/helpers/start.psql
 \i tests/regress/helpers/attempts.psql
 \i tests/regress/helpers/histories.psql
-SELECT define_operation('pay:v1', repeatable => true, retention => '7 days');
+SELECT configure_operation('pay:v1', '{"repeatable": true, "retention": "7 days"}');
 CREATE PROCEDURE abandon_keys() LANGUAGE plpgsql AS $$
 BEGIN
     CALL t.play('{release old, reconcile old, release hour, release release, release}');

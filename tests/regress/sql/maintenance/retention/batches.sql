@@ -2,7 +2,7 @@
 -- where the previous batch stopped. A canceled purge keeps its progress.
 \i tests/regress/helpers/start.psql
 INSERT INTO account VALUES (1, 1000000);
-SELECT define_operation('debit:v1', retention => '30 days'), define_operation('accept:v1', retention => '30 days');
+SELECT configure_operation('debit:v1', '{"retention": "30 days"}'), configure_operation('accept:v1', '{"retention": "30 days"}');
 INSERT INTO request_result (account_id, operation, request_key, request, response, created_at)
 SELECT 1, 'debit:v1', n, '{"amount": 1}', '{"balance": 1}', now() - CASE WHEN n % 10 = 0 THEN '1 day' ELSE '31 days' END::interval
   FROM generate_series(1, 10000) AS n;
@@ -116,7 +116,7 @@ RESET default_transaction_isolation;
 -- Whatever the default, the deletions run at READ COMMITTED, where they cause no serialization failure.
 SELECT accept_message('s', 'level');
 UPDATE accepted_message SET accepted_at = now() - interval '100 days';
-SELECT FROM define_operation('accept:v1', retention => '30 days');
+SELECT FROM configure_operation('accept:v1', '{"retention": "30 days"}');
 CREATE FUNCTION t.report_level() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN RAISE NOTICE 'deleted at %', current_setting('transaction_isolation'); RETURN NULL; END $$;
 CREATE TRIGGER report_level AFTER DELETE ON accepted_message FOR EACH ROW EXECUTE FUNCTION t.report_level();

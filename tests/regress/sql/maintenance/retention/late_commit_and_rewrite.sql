@@ -1,7 +1,7 @@
 -- A rewrite of a table gives its rows a new xmin, as REPACK (CONCURRENTLY) does. Retention still counts
 -- from the commit.
 \i tests/regress/helpers/start.psql
-SELECT define_operation('test:v1', retention => '30 days', tombstone_retention => '30 days');
+SELECT configure_operation('test:v1', '{"retention": "30 days", "tombstone_retention": "30 days"}');
 -- A transaction that was prepared for 40 days, and a record that is older than that transaction.
 BEGIN;
 SELECT replayed FROM run_sql_once('s', 'test:v1', 'late', '1', 'SELECT 1');

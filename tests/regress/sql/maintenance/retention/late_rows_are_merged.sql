@@ -1,7 +1,7 @@
 -- A purge merges the rows of idempotency_late_transaction. Generated histories are compared with a model that never
 -- merges: no record may become due earlier, none much later, and the table must stay small.
 \i tests/regress/helpers/start.psql
-SELECT define_operation('accept:v1', retention => '20 days');
+SELECT configure_operation('accept:v1', '{"retention": "20 days"}');
 CREATE TABLE t.model (first int8, last int8, started_at timestamptz, seen_at timestamptz);
 CREATE VIEW t.merged AS
     SELECT transaction_id::text::int8 AS first, COALESCE(last_transaction_id, transaction_id)::text::int8 AS last,
@@ -67,9 +67,9 @@ SELECT count(*) AS much_later
 SELECT count(*) < 250 AS is_merged FROM t.merged;
 
 -- The purge and the metrics apply the same rule as idempotency_visible_at(). The retention ends inside a merged row.
-SELECT alter_operation('accept:v1', retention => now() - (SELECT started_at + (seen_at - started_at) / 2 FROM t.merged
-                                                           WHERE seen_at > now() - interval '200 days'
-                                                           ORDER BY seen_at - started_at DESC NULLS LAST LIMIT 1)) \gset
+SELECT configure_operation('accept:v1', jsonb_build_object('retention', now() - (SELECT started_at + (seen_at - started_at) / 2 FROM t.merged
+                                                              WHERE seen_at > now() - interval '200 days'
+                                                              ORDER BY seen_at - started_at DESC NULLS LAST LIMIT 1))) \gset
 INSERT INTO accepted_message (subscriber, message_id, accepted_at)
 SELECT 's', row_number() OVER (), started_at FROM t.model WHERE started_at IS NOT NULL;
 -- Generated ranges could contain the ID that the records really have.
@@ -91,7 +91,7 @@ SELECT sum(size_bytes) = pg_total_relation_size('accepted_message') + pg_total_r
 
 -- A merged range covers the ID of an import or a rewrite. That does not restart the retention of their records.
 TRUNCATE idempotency_late_transaction, accepted_message;
-SELECT alter_operation('accept:v1', retention => '20 days') \gset
+SELECT configure_operation('accept:v1', '{"retention": "20 days"}') \gset
 INSERT INTO accepted_message (subscriber, message_id, accepted_at) VALUES ('s', 'old', now() - interval '60 days');
 INSERT INTO idempotency_late_transaction (transaction_id, started_at, seen_at)
 SELECT (xmin::text::int8 + n)::text::xid, now() - interval '1 day 2 s', now() - interval '1 day'

@@ -15,7 +15,7 @@ CREATE EXTENSION idempotency SCHEMA "the bank";
 GRANT USAGE ON SCHEMA "the bank" TO PUBLIC;
 SET search_path = "the bank";
 INSERT INTO account VALUES (1, 1000), (2, 1000);
-SELECT define_operation('debit:v1', retention => '30 days');
+SELECT configure_operation('debit:v1', '{"retention": "30 days"}');
 SELECT grant_idempotency('idempotency_test_operator', 'operate', scopes => '{*}'),
        grant_idempotency('idempotency_test_clerk', 'operate', scopes => '{1}'),
        grant_idempotency('idempotency_test_app', 'use', scopes => '{*}'), grant_idempotency('idempotency_test_app', 'read', scopes => '{*}');

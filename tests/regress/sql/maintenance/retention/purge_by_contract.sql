@@ -40,11 +40,11 @@ CALL purge_idempotency();
 SELECT count(*) FROM t.kept;
 SELECT t.pass(-10000);
 
-SELECT define_operation('debit:v1', retention => '30 days'),
-       define_operation('consume:v1', retention => '30 days', tombstone_retention => '60 days'),
-       define_operation('accept:v1', retention => '30 days', tombstone_retention => '60 days'),
-       define_operation('plain:v1', retention => '30 days'),
-       define_operation('marked:v1', retention => '30 days', tombstone_retention => '60 days');
+SELECT configure_operation('debit:v1', '{"retention": "30 days"}'),
+       configure_operation('consume:v1', '{"retention": "30 days", "tombstone_retention": "60 days"}'),
+       configure_operation('accept:v1', '{"retention": "30 days", "tombstone_retention": "60 days"}'),
+       configure_operation('plain:v1', '{"retention": "30 days"}'),
+       configure_operation('marked:v1', '{"retention": "30 days", "tombstone_retention": "60 days"}');
 SELECT t.pass(29);
 SELECT purge_idempotency_batch(1000);
 

@@ -6,7 +6,7 @@ CREATE SCHEMA "the bank" AUTHORIZATION idempotency_test_owner;
 GRANT CREATE ON DATABASE :"DBNAME" TO idempotency_test_owner;
 SET ROLE idempotency_test_owner;
 CREATE EXTENSION idempotency SCHEMA "the bank";
-SELECT "the bank".define_operation('accept:v1', retention => '30 days');
+SELECT "the bank".configure_operation('accept:v1', '{"retention": "30 days"}');
 INSERT INTO "the bank".accepted_message (subscriber, message_id, accepted_at)
 SELECT 's', n, now() - interval '31 days' FROM generate_series(1, 3) AS n;
 CALL "the bank".purge_idempotency(max_rows => 1);
@@ -20,7 +20,7 @@ SELECT count(*) FROM accepted_message;
 -- A table that was replaced by a partitioned table is purged by partition. One that was replaced by a
 -- view is reported, and not purged.
 SET ROLE idempotency_test_owner;
-SELECT define_operation('test:v1', retention => '30 days');
+SELECT configure_operation('test:v1', '{"retention": "30 days"}');
 RESET ROLE;
 ALTER EXTENSION idempotency DROP TABLE idempotency_record;
 ALTER TABLE idempotency_record RENAME TO whole;

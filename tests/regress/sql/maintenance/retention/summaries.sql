@@ -2,7 +2,7 @@
 \i tests/regress/helpers/start.psql
 SET client_min_messages = error;
 SET TimeZone = 'UTC';
-SELECT define_operation('short:v1', retention => '2 days'), define_operation('long:v1', retention => '90 days', tombstone_retention => '1 hour');
+SELECT configure_operation('short:v1', '{"retention": "2 days"}'), configure_operation('long:v1', '{"retention": "90 days", "tombstone_retention": "1 hour"}');
 -- Store one row per block, so that record n is in block n.
 ALTER TABLE idempotency_record SET (fillfactor = 10, autovacuum_enabled = off);
 CREATE PROCEDURE t.add(first int, last int) LANGUAGE sql AS $$
@@ -64,10 +64,10 @@ SELECT t.purge();
 
 -- A changed retention takes effect at once, and the shortest one limits every summary.
 CALL t.age(1002, '10 hours');
-SELECT alter_operation('short:v1', retention => '8 hours'), define_operation('unused:v1', retention => '2 hours');
+SELECT configure_operation('short:v1', '{"retention": "8 hours"}'), configure_operation('unused:v1', '{"retention": "2 hours"}');
 SELECT t.purge(), t.purge();
 TABLE t.validity;
-SELECT drop_operation('unused:v1'), alter_operation('short:v1', retention => '100000000 years');
+SELECT drop_operation('unused:v1'), configure_operation('short:v1', '{"retention": "100000000 years"}');
 SELECT t.purge(), t.purge();
 
 -- A locked record keeps its range from being skipped.

@@ -33,11 +33,11 @@ SELECT configure_operation('note:v1', '{"reconcile": null}'), needs_reconciliati
 \set VERBOSITY terse
 SELECT a.code, a.message FROM unnest(ARRAY[
     $$configure_operation('debit:v1', '{"reconcile": false}')$$, $$configure_operation('note:v1', '{"reconcile": "never"}')$$,
-    $$alter_operation('note:v1', reset => '{reconcile}')$$, $$needs_reconciliation(NULL)$$, $$needs_reconciliation('note')$$
+    $$needs_reconciliation(NULL)$$, $$needs_reconciliation('note')$$
     ]) AS call, t.attempt('SELECT ' || call) AS a;
 
--- The keys leave the alerts and the recovery job, but stay in idempotency_keys. The other functions keep the setting.
-SELECT define_operation('charge:v1', retention => '2 days'), alter_operation('charge:v1', lease => '1 hour');
+-- The keys leave the alerts and the recovery job, but stay in idempotency_keys. Changes of other settings keep this one.
+SELECT configure_operation('charge:v1', '{"retention": "2 days", "lease": "1 hour"}');
 TABLE t.reported;
 SELECT operation, count(*) FROM idempotency_keys GROUP BY 1 ORDER BY 1;
 

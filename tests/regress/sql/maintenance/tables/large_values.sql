@@ -41,7 +41,7 @@ SELECT count(*) AS whole FROM idempotency_record JOIN size ON operation = 'apart
  WHERE request = t.large(bytes, sort) AND response = t.large(bytes, sort, 'reply');
 SELECT count(*) FILTER (WHERE r.response = t.large(bytes, sort, 'reply')) AS found FROM size, find_request('s', 'apart:v1', 'k' || n) AS r;
 -- A refusal with a large DETAIL is stored and replayed intact.
-SELECT define_operation('refuse:v1', save_refusals => true);
+SELECT configure_operation('refuse:v1', '{"save_refusals": true}');
 CREATE FUNCTION refuse(request jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     RAISE EXCEPTION 'no' USING DETAIL = request ->> 'text';

@@ -5,7 +5,7 @@
 \pset tuples_only on
 SET plan_cache_mode = force_custom_plan;
 INSERT INTO account VALUES (1, 1000);
-SELECT define_operation('test:v1');
+SELECT configure_operation('test:v1', '{}');
 CREATE FUNCTION calls(key text) RETURNS SETOF text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN NEXT debit_once(1, key, 1);

@@ -8,7 +8,7 @@ CREATE EXTENSION idempotency SCHEMA bank;
 GRANT USAGE ON SCHEMA bank, t TO idempotency_test_app;
 INSERT INTO bank.account VALUES (1, 1000);
 SELECT bank.grant_idempotency('idempotency_test_app', 'use', scopes => '{*}');
-SELECT bank.define_operation('test:v1', max_key_bytes => 5);
+SELECT bank.configure_operation('test:v1', '{"max_key_bytes": 5}');
 
 PREPARE debit(text, bigint) AS SELECT bank.debit_once(1, $1, $2);
 PREPARE run(text) AS SELECT state, replayed, response FROM bank.run_sql_once('s', 'test:v1', $1, '{}', 'SELECT 7');
