@@ -32,4 +32,9 @@ check_match 'the whole dump is rejected' 'function .* does not exist' "$(fails r
 restore -L "$WORK/list"
 sync_grants -U bank
 check_replays restored bank
-check_restore_and_drop_roles dependent granted
+
+new_database restored_after_update bank
+sql -U bank -c 'CREATE EXTENSION idempotency'
+"$CLUSTER_BIN/pg_dump" -Fc granted | "$CLUSTER_BIN/pg_restore" -d restored_after_update --single-transaction
+check_replays restored_after_update bank
+check_restore_and_drop_roles dependent
