@@ -101,7 +101,11 @@ PYTHON
 grep -q 'struct Customer' src/lib.rs
 cargo check --quiet --all-targets --config "$root/.cargo/config.toml"
 
-# Without a mode, the same code must fail with a message that names both modes.
+# Without a mode, a route's layer and a whole router's must each fail with a message that names both modes.
 sed -i 's/let orders = layer.mode(Mode::Transaction)/let orders = layer/' src/lib.rs
-errors=$(! cargo check --quiet --all-targets --config "$root/.cargo/config.toml" 2>&1)
-grep -q '^error.*has no mode.*Mode::Transaction.*Mode::Attempt' <<<"$errors"
+echo 'fn whole(pool: sqlx::PgPool) { let _ = IdempotencyLayer::new(pool, |_| "ada").exempt(|_| false); }' >>src/lib.rs
+errors=$(! cargo check --quiet --config "$root/.cargo/config.toml" 2>&1)
+[[ $(grep -c '^error.*has no mode.*Mode::Transaction.*Mode::Attempt' <<<"$errors") = 2 ]] || {
+    echo "$errors" >&2
+    exit 1
+}

@@ -1,13 +1,13 @@
 //! The layer for a whole router.
 
 use std::fmt;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use axum::http::request::Parts;
 
 use super::layer::{HasMode, IdempotencyLayer};
 use super::service::{Exemption, Idempotency};
+use crate::http::Config;
 
 /// The layer for a whole router, which [`IdempotencyLayer::exempt`] creates. The [module](super#a-whole-router) has an
 /// example.
@@ -23,7 +23,7 @@ use super::service::{Exemption, Idempotency};
 #[derive(Clone)]
 #[must_use]
 pub struct RouterLayer {
-    layer: IdempotencyLayer,
+    config: Arc<Config>,
     exemption: Arc<Exemption>,
 }
 
@@ -41,7 +41,7 @@ impl<M> IdempotencyLayer<M> {
     where
         M: HasMode,
     {
-        RouterLayer { layer: IdempotencyLayer(self.0, PhantomData), exemption: Arc::new(test) }
+        RouterLayer { config: self.0, exemption: Arc::new(test) }
     }
 }
 
@@ -49,12 +49,12 @@ impl<S> tower_layer::Layer<S> for RouterLayer {
     type Service = Idempotency<S>;
 
     fn layer(&self, inner: S) -> Idempotency<S> {
-        Idempotency { exemption: Some(Arc::clone(&self.exemption)), ..self.layer.layer(inner) }
+        Idempotency { inner, config: Arc::clone(&self.config), exemption: Some(Arc::clone(&self.exemption)) }
     }
 }
 
 impl fmt::Debug for RouterLayer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("RouterLayer").field("layer", &self.layer).finish_non_exhaustive()
+        formatter.debug_struct("RouterLayer").field("operation", &self.config.operation).finish_non_exhaustive()
     }
 }

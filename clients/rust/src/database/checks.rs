@@ -21,6 +21,10 @@ pub(crate) fn lease(lease: Duration) -> Result<(), Error> {
     require((SHORTEST..=LONGEST_LEASE).contains(&lease), "lease must be 1 millisecond to 30 days")
 }
 
+pub(crate) fn limit<T: Default + PartialEq>(option: &str, value: T) -> Result<(), Error> {
+    require(value != T::default(), &format!("{option} must not be zero; for no limit, pass its type's MAX"))
+}
+
 /// Checks the recovery job's `attempt_timeout`. With no time to finish, a running handler would be declared to have
 /// done nothing.
 pub(crate) fn recovery_timeout(timeout: Duration) -> Result<(), Error> {

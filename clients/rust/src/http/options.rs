@@ -96,19 +96,10 @@ impl Config {
         checks::schema(&self.options.schema)?;
         self.scope_setting.as_deref().map_or(Ok(()), checks::scope_setting)?;
         checks::lease(self.lease)?;
-        for (option, is_zero, unlimited) in [
-            ("max_request_bytes", self.max_request_bytes == 0, "usize::MAX"),
-            ("max_response_bytes", self.max_response_bytes == 0, "usize::MAX"),
-            ("response_timeout", self.response_timeout.is_zero(), "Duration::MAX"),
-            ("attempt_timeout", self.attempt_timeout.is_zero(), "Duration::MAX"),
-        ] {
-            if is_zero {
-                return Err(
-                    Mistake::OPTION.error(&format!("{option} must not be zero; for no limit, pass {unlimited}"))
-                );
-            }
-        }
-        Ok(())
+        checks::limit("max_request_bytes", self.max_request_bytes)?;
+        checks::limit("max_response_bytes", self.max_response_bytes)?;
+        checks::limit("response_timeout", self.response_timeout)?;
+        checks::limit("attempt_timeout", self.attempt_timeout)
     }
 
     /// Returns false if the 410 marker is stored in place of a response with this status.
