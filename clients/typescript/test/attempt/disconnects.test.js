@@ -52,7 +52,7 @@ for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify'
         await until(() => route.events.length);
         assert.equal(await route.state(), 'unknown');
         assert.deepEqual(route.reasons(), [TIMED_OUT]);
-        assert.equal(await select(NOTE, route.scope), 'no complete response');
+        assert.equal(await select(NOTE, route.scope), TIMED_OUT);
       });
     }
   });

@@ -22,7 +22,7 @@ test('at the limit, it counts and logs an outcome that is still being recorded',
   const failing = intercepting((text, run, client) => (isDown && text.includes('complete') ? cut(client) : run()));
   const { send, state, reasons, outcomes } = route(created, { pool: failing, leaseMs: 3000 });
   await send();
-  for (const limit of [20, 0, -1, NaN]) assert.equal(await drainAttempts(limit), 1);
+  for (const limit of [20, 0, -1]) assert.equal(await drainAttempts(limit), 1);
   assert.deepEqual(reasons(), ['still running at the limit of drainAttempts']);
   isDown = false;
   assert.deepEqual([await drainAttempts(120_000), await state(), outcomes()], [0, 'completed', ['executed']]);

@@ -124,6 +124,7 @@ const hono = {
 const fetch = {
   json: afterWrite(async ({ request }) => Response.json(await request.json(), { status: 201 })),
   'no content': afterWrite(() => new Response(null, { status: 204 })),
+  'a thrown 403': afterWrite(() => Promise.reject(Response.json({ error: 'wrong code' }, { status: 403 }))),
   redirect: afterWrite(() => Response.redirect('http://127.0.0.1/orders/7', 303)),
   'a stream': afterWrite(({ request }) => new Response(request.body)),
   'an upload': [

@@ -1,7 +1,7 @@
 // One route in each framework. Without options, the route does not use the package at all.
 //
 // The handler gets { request, respond(status, body, headers) }, and the framework's own objects. `hook` is called by a response
-// hook of the framework, whose result must reach the client.
+// hook of the framework, whose result must reach the client. `onError` is awaited by the framework's error handler.
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { buffer } from 'node:stream/consumers';
@@ -9,6 +9,9 @@ import { atEnd } from './database.js';
 
 const PATH = '/orders';
 const describe = (error) => [error.mappedStatus ?? error.status ?? 500, { error: error.code ?? error.message }];
+
+/** Responds at once, unless the error handler has other work to do first. */
+const respondAfter = (onError, respond) => void (onError ? Promise.resolve(onError()).finally(respond) : respond());
 
 /** For frameworks whose handlers return the response. The handler continues after it has responded. */
 const returning = (handler, context, toResult) =>
@@ -19,7 +22,7 @@ const returning = (handler, context, toResult) =>
     }).then(resolve, reject);
   });
 
-async function express(handler, options, { before = [], hook }) {
+async function express(handler, options, { before = [], after = [], onError, hook }) {
   const { default: express } = await import('express');
   const { captureBody, idempotency } = await import('pg-idempotency/express');
   const app = express().set('env', 'test').use(captureBody, express.json());
@@ -36,16 +39,16 @@ async function express(handler, options, { before = [], hook }) {
       next,
       respond: (status, body = {}, headers = {}) => res.status(status).set(headers).json(body),
     }).catch(next);
-  app.all(PATH, before, options ? idempotency(options)(route) : route);
+  app.all(PATH, before, options ? idempotency(options)(route) : route, after);
   app.use((error, req, res, next) => {
     if (res.headersSent) return next(error);
     const [status, body] = describe(error);
-    res.status(res.statusCode > 200 ? res.statusCode : status).json(body);
+    respondAfter(onError, () => res.status(res.statusCode > 200 ? res.statusCode : status).json(body));
   });
   return app.listen(0, '127.0.0.1');
 }
 
-async function fastify(handler, options, { plugins = [], route = {}, onRoute, hook }) {
+async function fastify(handler, options, { plugins = [], route = {}, onRoute, onError, hook }) {
   const { default: Fastify } = await import('fastify');
   const { idempotency, wrapHandler } = await import('pg-idempotency/fastify');
   const app = Fastify();
@@ -56,7 +59,7 @@ async function fastify(handler, options, { plugins = [], route = {}, onRoute, ho
   app.addHook('onResponse', async () => void hook());
   app.setErrorHandler((error, request, reply) => {
     const [status, body] = describe(error);
-    reply.code(reply.statusCode > 200 ? reply.statusCode : status).send(body);
+    respondAfter(onError, () => reply.code(reply.statusCode > 200 ? reply.statusCode : status).send(body));
   });
   app.all(PATH, options ? idempotency(options)(route) : route, (request, reply) =>
     handler({
@@ -99,14 +102,14 @@ async function fetch(handler, options, { hook }) {
   const served = options ? idempotency(options)(route) : route;
   return serveFetch((request) =>
     served(request)
-      .catch((error) => json(...describe(error)))
+      .catch((error) => (error instanceof Response ? error : json(...describe(error))))
       .finally(hook),
   );
 }
 
 const nest =
   (platform) =>
-  async (handler, options, { before = [], plugins = [], hook }) => {
+  async (handler, options, { before = [], plugins = [], onError, hook }) => {
     await import('reflect-metadata');
     const { All, Controller, Module, Req, Res, UseInterceptors } = await import('@nestjs/common');
     const { NestFactory } = await import('@nestjs/core');
@@ -140,7 +143,10 @@ const nest =
     app.use(captureBody);
     app.useGlobalInterceptors({ intercept: (context, next) => next.handle().pipe(finalize(hook)) });
     app.useGlobalFilters({
-      catch: (error, host) => host.switchToHttp().getResponse().status(describe(error)[0]).send(describe(error)[1]),
+      catch: (error, host) =>
+        respondAfter(onError, () =>
+          host.switchToHttp().getResponse().status(describe(error)[0]).send(describe(error)[1]),
+        ),
     });
     await app.listen(0, '127.0.0.1');
     return app.getHttpServer();

@@ -41,7 +41,7 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
 /** Runs `work` after the transaction has committed. Rejects if it rolls back. */
 export async function whenCommitted<T>(transaction: SharedTransaction, work: () => Promise<T>): Promise<T> {
   // After a rollback the key is free, so a retry would repeat any work that committed now.
-  return (await transaction.ended) ? work() : transaction.rejectQuery();
+  return (await transaction.ended) || transaction.allowsLateQueries ? work() : transaction.rejectQuery();
 }
 
 /** Adds the callback form of `query`. Unlike the driver's, it preserves the caller's asynchronous context. */

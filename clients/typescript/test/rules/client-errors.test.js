@@ -1,0 +1,215 @@
+// A 4xx after writes, where the response differs from the one without the package. test/comparison has the other cases.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { describe, test } from 'node:test';
+import { configureOperation, once } from 'pg-idempotency';
+import { idempotency } from 'pg-idempotency/fetch';
+import { httpError, inTransaction } from '../comparison/queries.js';
+import { insert, items, select } from '../support/database.js';
+import { FRAMEWORKS } from '../support/servers.js';
+import { gate, ignore, pool, route, wrapper } from './support.js';
+
+await configureOperation(pool, 'busy:v1', { transient_statuses: [429] });
+
+const key = 'k';
+const ENTRY = /#a-4xx-response-follows-a-write /;
+const post = () => new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': key } });
+const violate = (db) => db.query("SELECT fail('23505')").catch(ignore);
+const ENDINGS = {
+  sent: ({ respond }, status) => void respond(status),
+  thrown: (_, status) => Promise.reject(httpError(status)),
+};
+
+/** The cases in which the package cannot know whether the writes must stay, or cannot keep them. */
+const REPLACED = {
+  'required, sent': [{ pool: wrapper, required: true }, ENDINGS.sent],
+  'required, thrown': [{ pool: wrapper, required: true }, ENDINGS.thrown],
+  'a plain pool, sent': [{}, ENDINGS.sent],
+  'a failed statement, sent': [{ pool: wrapper }, ENDINGS.sent, violate],
+  'a failed statement, thrown': [{ pool: wrapper }, ENDINGS.thrown, violate],
+};
+
+for (const framework of FRAMEWORKS) {
+  for (const [name, [options, end, work = ignore]] of Object.entries(REPLACED)) {
+    async function limit(context) {
+      await context.write('count');
+      await work(context.db);
+      return end(context, 429);
+    }
+
+    describe(`${framework}, ${name}`, () => {
+      test('is a configuration error', async () => {
+        const events = [];
+        const onOutcome = ({ outcome }) => events.push(outcome);
+        const { send, rows, logged } = await route(framework, limit, { ...options, onOutcome });
+        assert.equal((await send({ key })).reason, 'configuration');
+        assert.deepEqual(await rows(), []);
+        assert.match(logged.at(-1).message, ENTRY);
+        assert.deepEqual(events, ['failed']);
+      });
+
+      test('rolls back without an error if the status is transient', async () => {
+        const { send, rows, logged } = await route(framework, limit, { ...options, operation: 'busy:v1' });
+        assert.equal((await send({ key })).status, 429);
+        assert.deepEqual(await rows(), []);
+        assert.deepEqual(logged, []);
+      });
+
+      test('rolls back without an error with rollbackClientErrors: true', async () => {
+        const { send, rows, logged } = await route(framework, limit, { ...options, rollbackClientErrors: true });
+        assert.equal((await send({ key })).status, 429);
+        assert.deepEqual(await rows(), []);
+        assert.deepEqual(logged, []);
+      });
+
+      if (framework === 'fetch' && end === ENDINGS.thrown) return; // The adapter cannot see the response to an Error.
+      test('keeps the write with rollbackClientErrors: false', async () => {
+        const { send, rows } = await route(framework, limit, { ...options, rollbackClientErrors: false });
+        assert.equal((await send({ key })).status, 429);
+        assert.ok((await send({ key })).replayed);
+        assert.deepEqual(await rows(), ['count']);
+      });
+    });
+  }
+}
+
+const limit = ({ write, respond }) => write('count').then(() => void respond(429));
+
+test('on a plain pool, a transient status also needs no option without a key', async () => {
+  const { send, rows } = await route('express', limit, { operation: 'busy:v1' });
+  assert.equal((await send()).status, 429);
+  assert.deepEqual(await rows(), []);
+});
+
+test('a transient status undoes a committed write', async () => {
+  const { send, rows } = await route('express', limit, { pool: wrapper, operation: 'busy:v1' });
+  assert.equal((await send({ key })).status, 429);
+  assert.deepEqual(await rows(), []);
+});
+
+test('a write that follows a sent 4xx stays, as it does without a key', async () => {
+  const received = gate();
+  let counting;
+  const handler = ({ write, respond }) => (respond(403), (counting = received.then(() => write('count'))));
+  const { send, rows } = await route('express', handler, { pool: wrapper });
+  assert.equal((await send({ key })).status, 403);
+  received.open();
+  await counting;
+  assert.deepEqual(await rows(), ['count']);
+});
+
+test('with required, a 4xx without a write needs no option', async () => {
+  const lookUp = ({ db }) => db.query('SELECT count(*) FROM orders').then(() => Promise.reject(httpError(404)));
+  const { send } = await route('express', lookUp, { pool: wrapper, required: true });
+  assert.equal((await send({ key })).status, 404);
+});
+
+for (const framework of FRAMEWORKS) {
+  test(`${framework}: the package's 400 for a rejected value does not hide a lost write`, async () => {
+    const handler = ({ db, write }) => write('count').then(() => db.query("SELECT 'x'::int"));
+    const { send } = await route(framework, handler, { pool: wrapper });
+    assert.equal((await send({ key })).reason, 'configuration');
+  });
+
+  test(`${framework}: the package's 422 for an inner mismatch keeps a write`, async () => {
+    async function handler({ db, customer, write }) {
+      await write('count');
+      for (const request of [1, 2]) await once(db, customer, 'inner:v1', key, request, () => 1);
+    }
+    const { send, rows } = await route(framework, handler, { pool: wrapper });
+    assert.equal((await send({ key })).reason, 'request_mismatch');
+    assert.deepEqual(await rows(), ['count']);
+  });
+}
+
+describe('a deferred constraint that the application reports as 409', () => {
+  const conflict = (error, req, res, next) => next(Object.assign(error, { status: 409 }));
+  const serve = (...written) => {
+    const handler = ({ write, respond }) => Promise.all(written.map((item) => write(item))).then(() => respond(201));
+    return route('express', handler, { pool: wrapper }, { after: [conflict] });
+  };
+
+  test('reaches the client if only that write is lost', async () => {
+    const { send } = await serve('commit fails');
+    assert.equal((await send({ key })).status, 409);
+  });
+
+  test('does not hide the loss of an earlier write', async () => {
+    const { send } = await serve('count', 'commit fails');
+    assert.equal((await send({ key })).reason, 'configuration');
+  });
+});
+
+test("a 4xx does not commit the rest of a parallel transaction that the handler's error has interrupted", async () => {
+  const [halfway, resumed] = [gate(), gate()];
+  let parallel;
+  async function handler({ db, write }) {
+    await write('count');
+    parallel = inTransaction(db, async (client) => {
+      await write('debit', client);
+      halfway.open();
+      await resumed;
+      await write('credit', client);
+    }).catch(ignore);
+    await halfway;
+    throw httpError(403);
+  }
+  const onError = () => (resumed.open(), parallel);
+  const { send, rows } = await route('express', handler, { pool: wrapper }, { onError });
+  assert.equal((await send({ key })).status, 403);
+  assert.deepEqual(await rows(), ['count']);
+});
+
+for (const [name, thrown] of Object.entries({
+  'a Response': new Response(null, { status: 404 }),
+  "Next.js's notFound()": Object.assign(new Error(), { digest: 'NEXT_HTTP_ERROR_FALLBACK;404' }),
+  "SvelteKit's error()": { status: 404, body: { message: 'Not Found' } },
+})) {
+  test(`Fetch API: ${name} keeps a write, and reaches the framework`, async () => {
+    const customer = randomUUID();
+    const handler = () => wrapper.query(insert(customer, 'count')).then(() => Promise.reject(thrown));
+    const send = idempotency({ pool: wrapper, mode: 'transaction', scope: () => customer })(handler);
+    await assert.rejects(send(post()), (error) => error === thrown);
+    assert.equal((await send(post())).status, 404);
+    assert.deepEqual(await items(customer), ['count']);
+  });
+}
+
+test("an inner adapter's rollbackClientErrors is not ignored", async () => {
+  const idempotent = idempotency({ pool: wrapper, mode: 'transaction', scope: randomUUID, log: ignore });
+  const response = await idempotent(idempotent(assert.fail, { rollbackClientErrors: false }))(post());
+  assert.equal((await response.json()).error.code, 'idempotency_configuration');
+});
+
+for (const mode of ['transaction', 'attempt']) {
+  describe(`${mode} mode with fingerprintSecret`, () => {
+    const options = { pool: wrapper, mode, fingerprintSecret: 'x'.repeat(32) };
+    const echo =
+      (status) =>
+      ({ write, respond }) =>
+        write('count').then(() => void respond(status, { input: 'hunter2' }));
+    const STORED = 'SELECT (SELECT response FROM idempotency.idempotency_keys WHERE scope = $1)';
+
+    for (const status of [400, 422]) {
+      test(`the body of a ${status} is sent, but not stored`, async () => {
+        const { send, customer } = await route('fetch', echo(status), options);
+        assert.match((await send({ key })).body, /hunter2/);
+        assert.doesNotMatch(atob((await select(STORED, customer)).body), /hunter2/);
+        assert.equal((await send({ key })).reason, 'gone');
+      });
+    }
+
+    test('another 4xx is replayed', async () => {
+      const { send } = await route('fetch', echo(401), options);
+      await send({ key });
+      assert.equal((await send({ key })).status, 401);
+    });
+
+    test('a transient 422 stores no marker', async () => {
+      await configureOperation(pool, 'unsure:v1', { transient_statuses: [422] });
+      const { send, customer } = await route('fetch', echo(422), { ...options, operation: 'unsure:v1' });
+      assert.equal((await send({ key })).status, 422);
+      assert.equal(await select(STORED, customer), null);
+    });
+  });
+}
