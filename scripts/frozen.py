@@ -18,9 +18,8 @@ KEPT_WHOLE = (
     # Their differences would be longer than they are.
     FOLDER / "0.1.0/idempotency--0.1.0.sql",
     FOLDER / "0.2.0/hosted.sql",
-    # The packages' own test commands read these, without the test runner.
+    # The packages' own test commands read this one, without the test runner.
     FOLDER / "0.5.0/hosted.sql",
-    FOLDER / "0.6.0/hosted.sql",
 )
 # `cargo pgrx test` reads this extract of the scripts, so that it needs no rebuild.
 C_FUNCTIONS = FOLDER / "c_functions.sql"
