@@ -19,10 +19,12 @@ SELECT request -> 'card' FROM idempotency_record WHERE request_key = 'after $ste
 SQL
     check "the card is stored as $2 after $1" "$2" "$(cat "$WORK/card")"
 }
+# The statement passes through a second shell, so it has no double quotes.
+redact() { echo "configure_operation('pay:v1', jsonb_build_object('keep_request', 'redacted', 'redacted_request_paths', ARRAY['$1']))"; }
 for node in "${NODES[@]}"; do
-    check_card_after "configure_operation('pay:v1', '{\"keep_request\": \"redacted\", \"redacted_request_paths\": [\"/card\"]}')" '"[redacted]"'
-    check_card_after "configure_operation('pay:v1', '{\"redacted_request_paths\": [\"/pin\"]}')" 4242
-    check_card_after "configure_operation('pay:v1', jsonb_build_object('redacted_request_paths', ARRAY['/card']))" '"[redacted]"'
+    check_card_after "$(redact /card)" '"[redacted]"'
+    check_card_after "$(redact /pin)" 4242
+    check_card_after "$(redact /card)" '"[redacted]"'
     check_card_after "drop_operation('pay:v1')" 4242
 done
 
