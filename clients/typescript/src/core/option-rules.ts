@@ -2,13 +2,10 @@
 import { ConfigurationError } from '../database/errors.js';
 import { withEntry } from '../support/troubleshooting.js';
 
-const INVALID = Symbol('INVALID');
-
 export interface Rule {
   /** Completes the sentence "The option must be". */
   expected: string;
-  /** Returns the value in its declared type, or `INVALID`. */
-  read: (value: unknown) => unknown;
+  isValid: (value: unknown) => unknown;
   /** What selects the default, unless `null` and `undefined` both do. */
   unset?: 'undefined' | 'omitted' | 'never';
 }
@@ -19,21 +16,10 @@ export type Rules<Options> = Record<keyof Options, Rule>;
 type ErrorType = new (message: string) => Error;
 
 /** Returns a rule that accepts the values for which `isValid` is truthy. */
-export const when = (expected: string, isValid: (value: unknown) => unknown): Rule => ({
-  expected,
-  read: (value) => (isValid(value) ? value : INVALID),
-});
+export const when = (expected: string, isValid: Rule['isValid']): Rule => ({ expected, isValid });
 
-/** Converts a number, bigint or numeric string, such as an environment variable. Returns NaN for anything else. */
-export const toNumber = (value: unknown): number =>
-  typeof value === 'number' || typeof value === 'bigint' || (typeof value === 'string' && value.trim())
-    ? Number(value)
-    : NaN;
-
-export const numeric = (expected: string, isValid: (value: number) => boolean, convert = toNumber): Rule => ({
-  expected,
-  read: (value) => (isValid(convert(value)) ? convert(value) : INVALID),
-});
+export const numeric = (expected: string, isValid: (value: number) => boolean): Rule =>
+  when(expected, (value) => typeof value === 'number' && isValid(value));
 
 export const milliseconds = (min: number, max: number): Rule =>
   numeric(`a number of milliseconds from ${min} to ${max}`, (ms) => ms >= min && ms <= max);
@@ -43,14 +29,13 @@ export const isName = (value: unknown): value is string => typeof value === 'str
 export const FUNCTION = when('a function', (value) => typeof value === 'function');
 export const FLAG = when('true or false', (value) => typeof value === 'boolean');
 
-/** Returns one value in its declared type. */
+/** Returns the value if it follows the rule. */
 export function readValue<T>(name: string, value: T, rule: Rule, Rejection: ErrorType = ConfigurationError): T {
-  const plain = rule.read(value);
-  if (plain === INVALID) throw new Rejection(withEntry(`${name} must be ${rule.expected}`, 'an-option-is-rejected'));
-  return plain as T;
+  if (rule.isValid(value)) return value;
+  throw new Rejection(withEntry(`${name} must be ${rule.expected}`, 'an-option-is-rejected'));
 }
 
-/** Returns the options that are set, in their declared types. `caller` names the function or adapter in messages. */
+/** Returns the options that are set. `caller` names the function or adapter in messages. */
 export function readOptions<Options extends object>(
   caller: string,
   options: Options | undefined,

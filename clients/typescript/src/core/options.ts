@@ -1,5 +1,5 @@
 // The options that several functions share.
-import { FLAG, isName, milliseconds, type Rule, type Rules, when } from './option-rules.js';
+import { FLAG, isName, type Rule, type Rules, when } from './option-rules.js';
 
 /** The options of `once` and `consume`, which `attempt` also accepts. */
 export interface Options {
@@ -14,14 +14,10 @@ export interface Options {
   durableReplays?: boolean;
 }
 
-// An interval cannot be infinite before PostgreSQL 17. The database does not limit a wait of this length.
-const INDEFINITELY = 1e12;
-const { read: readTime } = milliseconds(0, Number.MAX_SAFE_INTEGER);
-
 export const RULES: Rules<Options> = {
   waitTimeoutMs: {
     expected: 'a number of milliseconds that is not negative, or null',
-    read: (value) => (value === null ? null : readTime(value === Infinity ? INDEFINITELY : value)),
+    isValid: (value) => value === null || (typeof value === 'number' && value >= 0),
     unset: 'undefined',
   },
   schema: when("the name of a schema, such as 'idempotency'", isName),

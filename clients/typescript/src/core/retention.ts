@@ -6,7 +6,7 @@ import { InvalidArgumentError } from '../database/errors.js';
 import { isPrisma, type PrismaClientLike, prismaQuery } from '../database/prisma.js';
 import { translateCall } from '../database/server-errors.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
-import { numeric, readOptions, readValue, type Rules, toNumber, when } from './option-rules.js';
+import { numeric, readOptions, readValue, type Rules, when } from './option-rules.js';
 import { SCHEMA_ONLY } from './options.js';
 
 /** The settings of a contract, with their names in the database. `null` restores a setting's default. */
@@ -26,7 +26,7 @@ export interface ContractSettings {
 
 const INTERVALS = ['retention', 'tombstone_retention', 'retry_window', 'lease', 'repeatable_for', 'wait_timeout'];
 /** The database reads a number without a unit as seconds, and drivers do not show its warning. */
-const INTERVAL = when("an interval with a unit, such as '7 days' or '30 seconds'", (value) => !(toNumber(value) > 0));
+const INTERVAL = when("an interval with a unit, such as '7 days' or '30 seconds'", (value) => !(Number(value) > 0));
 
 /**
  * Creates an operation's contract, or changes the named settings of an existing one. Call it in a migration, as the

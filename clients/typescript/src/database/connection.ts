@@ -36,7 +36,7 @@ function addClientListener(client: PoolClient): void {
   });
 }
 
-export async function connect(pool: Pool): Promise<PoolClient> {
+export async function connect(pool: { connect(): Promise<PoolClient> }): Promise<PoolClient> {
   try {
     return await pool.connect();
   } catch (error) {

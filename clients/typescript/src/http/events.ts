@@ -46,7 +46,7 @@ export class Report {
     if (!onOutcome) return;
     this.#onOutcome = undefined;
     const { operation = DEFAULT_OPERATION, mode } = this.#options;
-    const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode });
+    const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode: mode! });
     call().catch(this.log).catch(ignore); // The application's log function has failed too.
   }
 

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 import { wrapHandler } from 'pg-idempotency/fastify';
 import { captureResponse } from 'pg-idempotency/hono';
 import { generateSteps, toHandler } from '../comparison/generated.js';
-import { QUERY_STYLES, REFUSAL_STYLES } from '../comparison/queries.js';
+import { QUERY_STYLES, CLIENT_ERROR_STYLES } from '../comparison/queries.js';
 import { RESPONSE_STYLES } from '../comparison/responses.js';
 import { insert, items, select, until } from '../support/database.js';
 import { cases, generator } from '../support/random.js';
@@ -73,7 +73,7 @@ for (const framework of FRAMEWORKS) {
   describe(framework, () => {
     let shared;
     const compare = async (...args) => (await (shared ??= comparison(framework)))(...args);
-    for (const [name, style] of Object.entries({ ...QUERY_STYLES, ...REFUSAL_STYLES }))
+    for (const [name, style] of Object.entries({ ...QUERY_STYLES, ...CLIENT_ERROR_STYLES }))
       test(name, () => compare(style));
 
     for (const [name, entry] of Object.entries(RESPONSE_STYLES[framework] ?? {})) {

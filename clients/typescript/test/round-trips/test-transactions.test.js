@@ -48,8 +48,11 @@ for (const framework of ['express', 'fastify', 'hono']) {
 }
 
 for (const [kind, key] of Object.entries({ 'with a key': 'k', 'without a key': undefined })) {
-  for (const status of [201, 422]) {
-    test(`${status} after a failed statement gives 500 ${kind}, and keeps the test's rows`, async (t) => {
+  for (const [status, expected] of [
+    [201, 500],
+    [422, 422],
+  ]) {
+    test(`${status} after a failed statement gives ${expected} ${kind}, and keeps the test's rows`, async (t) => {
       const pool = await wrappedPool(t);
       let calls = 0;
       async function handler({ request, db, write, respond }) {
@@ -60,7 +63,7 @@ for (const [kind, key] of Object.entries({ 'with a key': 'k', 'without a key': u
       }
       const { send, customer } = await route('express', handler, { pool });
       await pool.query(insert(customer, 'fixture'));
-      assert.deepEqual([(await send({ key })).status, await visible(pool, customer), calls], [500, 1, 0]);
+      assert.deepEqual([(await send({ key })).status, await visible(pool, customer), calls], [expected, 1, 0]);
     });
   }
 }

@@ -98,6 +98,55 @@ test('a write that follows a sent 4xx stays, as it does without a key', async ()
   assert.deepEqual(await rows(), ['count']);
 });
 
+describe('a failed statement after a write that no command tag shows', () => {
+  const WRITES = {
+    'a function': (customer) => ["SELECT place($1, 'count')", [customer]],
+    'a WITH query': (customer) => [
+      "WITH added AS (INSERT INTO orders (customer, item) VALUES ($1, 'count')) SELECT 1",
+      [customer],
+    ],
+  };
+  const send = async (work, end) => {
+    const handler = (context) =>
+      work(context)
+        .then(() => violate(context.db))
+        .then(() => end(context, 409));
+    return (await route('express', handler, { pool: wrapper })).send({ key });
+  };
+
+  for (const [ending, end] of Object.entries(ENDINGS)) {
+    for (const [name, query] of Object.entries(WRITES)) {
+      test(`a ${ending} 4xx does not hide the loss of ${name}'s write`, async () => {
+        const response = await send(({ db, customer }) => db.query(...query(customer)), end);
+        assert.equal(response.reason, 'configuration');
+      });
+    }
+
+    test(`a ${ending} 4xx stands if the handler has only read`, async () => {
+      assert.equal((await send(({ db }) => db.query('SELECT count(*), random() FROM orders'), end)).status, 409);
+    });
+
+    test(`a ${ending} 4xx stands if the handler has rolled the write back`, async () => {
+      async function undo({ db, customer }) {
+        const client = await db.connect();
+        for (const query of [['BEGIN'], WRITES['a function'](customer), ['ROLLBACK']]) await client.query(...query);
+        client.release();
+      }
+      assert.equal((await send(undo, end)).status, 409);
+    });
+  }
+});
+
+test('on a plain pool, a 4xx that is sent after a failed statement needs no option', async () => {
+  const handler = ({ db, write, respond }) =>
+    write('order')
+      .then(() => violate(db))
+      .then(() => void respond(409));
+  const { send, rows } = await route('express', handler);
+  assert.equal((await send({ key })).status, 409);
+  assert.deepEqual(await rows(), []);
+});
+
 test('with required, a 4xx without a write needs no option', async () => {
   const lookUp = ({ db }) => db.query('SELECT count(*) FROM orders').then(() => Promise.reject(httpError(404)));
   const { send } = await route('express', lookUp, { pool: wrapper, required: true });

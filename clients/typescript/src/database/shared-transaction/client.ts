@@ -24,18 +24,25 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
       : whenCommitted(transaction, () => transaction.pool.query(statement, values)),
   );
   return override<ClientBase>(transaction.client, {
-    query(...args: unknown[]) {
-      const cursor = args[0] as Submittable & { callback?: unknown; text?: string };
-      if (typeof cursor.submit !== 'function') return query(...args);
-      // The BEGIN of a nested `once` or `consume` must become a savepoint, so their statements are sent separately.
-      if (BATCH in cursor) return query(cursor.text);
-      if (typeof args.at(-1) === 'function') cursor.callback ??= args.at(-1);
-      transaction.submit(sender, cursor);
-      return cursor;
-    },
+    query: withCursors(query, (cursor) => transaction.submit(sender, cursor)),
     release: (destroy?: unknown) => transaction.release(sender, Boolean(destroy)),
     getTransactionStatus: () => (kind === 'callback' || transaction.blocks.open.has(sender) ? 'T' : 'I'),
   }) as PoolClient;
+}
+
+export type Cursor = Submittable & { callback?: unknown; text?: string; handleError?(error: unknown): void };
+
+/** Returns a client's `query` method, which passes a cursor or a stream to `submit`. */
+export function withCursors(query: (...args: unknown[]) => unknown, submit: (cursor: Cursor) => unknown) {
+  return (...args: unknown[]) => {
+    const cursor = args[0] as Cursor;
+    if (typeof cursor.submit !== 'function') return query(...args);
+    // The BEGIN of a nested `once` or `consume` must become a savepoint, so their statements are sent separately.
+    if (BATCH in cursor) return query(cursor.text);
+    if (typeof args.at(-1) === 'function') cursor.callback ??= args.at(-1);
+    submit(cursor);
+    return cursor;
+  };
 }
 
 /** Runs `work` after the transaction has committed. Rejects if it rolls back. */
