@@ -14,6 +14,7 @@ Entry = Literal[
     "a-scope-is-rejected",
     "a-key-or-message-id-is-rejected",
     "a-handler-cannot-run-in-the-transaction",
+    "a-4xx-response-follows-a-write",
     "a-write-bypasses-the-transaction",
     "a-lock-ends-before-the-commit",
     "concurrent-requests-can-stall",
@@ -258,9 +259,10 @@ def translated(schema: str, function: str) -> Iterator[None]:
             raise known from error
         if _names_missing_function(error):
             raise setup_error(
-                f'schema "{schema}" has no function {function}, so "idempotency" is not installed there or is too old; '
-                "run pg_idempotency.install(connection) or, in Django, pg_idempotency.django.migration() "
-                "in a migration, or pass the schema of an existing installation as schema=",
+                f'schema "{schema}" has no function {function} of version 0.9.0 or later, so "idempotency" is not '
+                "installed there or is too old; run pg_idempotency.install(connection) or, in Django, "
+                "pg_idempotency.django.migration() in a migration, update an extension with ALTER EXTENSION "
+                "idempotency UPDATE and idempotency_sync_grants(), or pass the schema of an installation as schema=",
                 "a-function-is-not-found",
             ) from error
         raise

@@ -5,9 +5,6 @@ from ._attempt.resolve import RUN_AGAIN, RunAgain, resolve_attempt
 from ._http.fingerprint import Part, body_digest, fingerprint, multipart_digest
 from ._http.key import parse_key
 from ._http.problem import problem
-from ._http.status import WITHOUT_BODY as WITHOUT_BODY
-from ._http.stored import DEFAULT_OPERATION as DEFAULT_OPERATION
-from ._http.stored import HEADER_NAME as HEADER_NAME
 from ._http.stored import Response
 
 __all__ = [

@@ -77,7 +77,7 @@ class Response(NamedTuple):
         with suppress(TypeError, ValueError):
             match stored:
                 case {"version": 1, "headers": [*lines], "body": body} if all(map(_HEADER.fullmatch, lines)):
-                    # Earlier releases stored more headers.
+                    # Existing records can contain headers that are no longer stored.
                     headers = _storable([line.partition(": ")[::2] for line in lines])
                     headers.append(("idempotent-replayed", "true"))
                     # PostgreSQL's encode() breaks lines.

@@ -1,7 +1,6 @@
 """How an option is checked, and the options of the core functions. `_http.option_checks` has those of a route.
 
-A wrong value is rejected if it would fail later, or can lose or repeat a write or expose data. Any other wrong value
-only causes a warning, because released programs may pass it. No message shows a value, which can be a secret or a URL.
+No message shows a value, which can be a secret or a URL.
 """
 
 import math
@@ -13,7 +12,6 @@ from numbers import Integral, Real
 from typing import Any, NamedTuple
 
 from ..errors import InvalidArgumentError, with_entry
-from .log import warn_once
 
 MAX_LEASE = timedelta(days=30).total_seconds()
 # An interval cannot be infinite before PostgreSQL 17, so an infinite wait becomes about 30 years.
@@ -22,32 +20,21 @@ _INTERVAL_SETTINGS = "retention", "tombstone_retention", "retry_window", "wait_t
 
 
 class Rule(NamedTuple):
-    """The rule for one option.
-
-    `accepts` selects the valid values, which `expected` describes. `tolerates` selects wrong values that only cause a
-    warning. `convert` normalizes a value of either kind.
-    """
+    """The rule for one option. `accepts` selects the values that `expected` describes, and `convert` normalizes one."""
 
     expected: str
     accepts: Callable[[Any], object]
-    tolerates: Callable[[Any], object] = lambda _: False
     convert: Callable[[Any], Any] = lambda value: value
 
-    def message(self, name: str, value: object) -> str:
-        given = "it is None" if value is None else f"the given {type(value).__name__} is not"
-        return f"{name} must be {self.expected}, but {given}"
-
     def read(self, name: str, value: object, error: type[Exception] | None = None) -> Any:
-        """Returns the converted value. Warns if it is only tolerated, and raises `error` if it is invalid.
+        """Returns the converted value, or raises `error` if it is invalid.
 
         By default, a number that is out of range raises the same error as in the database.
         """
         if self.accepts(value):
             return self.convert(value)
-        message = self.message(name, value)
-        if self.tolerates(value):
-            warn_once(f"{message}; it counts as {(plain := self.convert(value))!r}", "an-option-is-rejected")
-            return plain
+        given = "it is None" if value is None else f"the given {type(value).__name__} is not"
+        message = f"{name} must be {self.expected}, but {given}"
         error = error or (TypeError if math.isnan(seconds(value)) else InvalidArgumentError)
         # The message of that error can reach a client.
         raise error(message if error is InvalidArgumentError else with_entry(message, "an-option-is-rejected"))
@@ -65,11 +52,10 @@ def seconds(value: object) -> float:
 
 
 def duration(limits: str, within: Callable[[float], bool]) -> Rule:
-    """Returns the rule of a time whose seconds satisfy `within`. A Boolean in that range only causes a warning."""
+    """Returns the rule of a time whose seconds satisfy `within`."""
     return Rule(
         f"a timedelta or a number of seconds, {limits}",
         lambda value: within(seconds(value)) and not isinstance(value, bool),
-        lambda value: within(seconds(value)),
         seconds,
     )
 
@@ -78,7 +64,6 @@ def optional(rule: Rule) -> Rule:
     return Rule(
         f"None or {rule.expected}",
         lambda value: value is None or rule.accepts(value),
-        rule.tolerates,
         lambda value: None if value is None else rule.convert(value),
     )
 
@@ -88,27 +73,16 @@ def is_text(value: object) -> bool:
     return isinstance(value, str) and re.fullmatch("[^\0\ud800-\udfff]+", value) is not None
 
 
-def is_harmless_flag(value: object) -> bool:
-    """Whether bool(value) is what the caller meant. It is not for the string "false", for example."""
-    return not value or str(value).lower() in ("true", "t", "yes", "y", "on", "1")
-
-
-FLAG = Rule("True or False", lambda value: isinstance(value, int) and value in (0, 1), lambda _: True, bool)
+FLAG = Rule("True or False", lambda value: isinstance(value, int) and value in (0, 1), bool)
 FUNCTION = Rule("a function", callable)
 _TIME = duration("at least 0", lambda time: time >= 0)
 
 CORE = {
     "schema": Rule("the name of a schema, such as 'idempotency'", is_text),
-    # Only False itself selects a savepoint. With 0, a call outside a transaction commits.
-    "commit": Rule(
-        "True, False or None",
-        lambda value: isinstance(value, bool | None),
-        is_harmless_flag,
-        lambda value: False if value is False else bool(value) or None,
-    ),
+    "commit": Rule("True, False or None", lambda value: isinstance(value, bool | None)),
     "wait_timeout": optional(_TIME._replace(convert=lambda value: min(seconds(value), _INDEFINITELY))),
     "lease": duration("above 0 and at most 30 days", lambda time: 0 < time <= MAX_LEASE),
-    "record": optional(FUNCTION._replace(tolerates=lambda value: not value, convert=lambda value: value or None)),
+    "record": optional(FUNCTION),
     "older_than": duration("finite and at least 0", lambda time: 0 <= time < math.inf),
     "attempt_timeout": duration("finite and above 0", lambda time: 0 < time < math.inf),
     "batch_size": Rule(
@@ -116,13 +90,7 @@ CORE = {
         lambda value: isinstance(value, Integral) and 1 <= number(value) < 2**31,
         convert=int,
     ),
-    # A purge that needs only one batch never reads the limit.
-    "time_limit": optional(
-        _TIME._replace(
-            tolerates=lambda _: True,
-            convert=lambda value: None if math.isnan(seconds(value)) else max(seconds(value), 0),
-        )
-    ),
+    "time_limit": optional(_TIME),
     "retention": optional(Rule("a timedelta", lambda value: isinstance(value, timedelta))),
 }
 # The database reads an interval without a unit as seconds, and drivers do not show its warning.

@@ -7,7 +7,7 @@ from fastapi import Response
 from .. import http
 
 STATUS_CHECKS = "pg_idempotency.status_checks"
-"""In the ASGI scope: a list of functions that reject a success, because an exception has rolled back the writes."""
+"""In the ASGI scope: asynchronous functions that reject a status which would hide that writes were rolled back."""
 
 
 def starlette_response(source: http.Response) -> Response:

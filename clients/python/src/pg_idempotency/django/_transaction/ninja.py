@@ -12,7 +12,8 @@ from weakref import WeakSet
 from ..._http.route import Route
 from .._openapi import describe
 from . import boundary
-from .reservation import CLIENT_ERRORS, Exchange
+from .reservation import Exchange
+from .statuses import CLIENT_ERRORS
 
 # An attribute of the request while an operation runs: the exchanges that it must finish.
 _EXCHANGES = "_idempotency_ninja"

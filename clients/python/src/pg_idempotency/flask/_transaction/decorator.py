@@ -122,6 +122,7 @@ def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
         if not isinstance(error, Exception):
             _discard()
         elif problem := http.problem(reservation.guard.failure or error):
+            problem = reservation.reject(error, problem)
             _discard()
             _abort_with(problem)
         raise

@@ -1,1 +1,0 @@
-"""What exists only for programs that were written against an earlier release."""

@@ -1,0 +1,238 @@
+"""A 4xx keeps the writes that the handler has committed, as it does without a key, and otherwise stores nothing."""
+
+from contextlib import suppress
+
+import fastapi
+import pg_idempotency
+import pytest
+from adapter_support import DJANGO, SQLALCHEMY, only
+from comparison import Entry, add, compare, engine, new_key, reason, rows
+from django.conf import settings
+from django.db import IntegrityError
+from rules_support import fastapi_app, flask_app, send_to
+from sqlalchemy import exc, text
+from sqlalchemy.orm import Session
+from test_fastapi_comparison import S, application, closing, in_engine_block
+from werkzeug.exceptions import Forbidden
+
+CONFIGURATION = 500, "configuration"
+ENTRY = "a-4xx-response-follows-a-write"
+TRANSIENT = {"operation": "picky:v1"}
+"""Its contract lists 423 as transient."""
+WRITE, CALL = "INSERT INTO entry (item) VALUES ('a')", "SELECT add_entry('a')"
+NO_ROWS = "UPDATE public.entry SET item = 'b' WHERE false"
+endings = pytest.mark.parametrize("ending", ["raised", "returned"])
+writes = pytest.mark.parametrize("write", [WRITE, CALL], ids=["insert", "function"])
+
+
+def forbidding(ending, *statements):
+    def handler(writer):
+        for statement in statements:
+            writer.commit(statement)
+        if ending == "raised":
+            raise writer.forbidden
+        return 403
+
+    return handler
+
+
+@endings
+@writes
+def test_committed_write_stays(adapter, database, ending, write):
+    compare(database, adapter(forbidding(ending, write)), 403, "a")
+
+
+@endings
+def test_nothing_is_stored_without_a_write(adapter, database, ending):
+    compare(database, adapter(forbidding(ending, "SELECT 1")), 403, "", stored=False)
+
+
+@endings
+def test_write_that_finds_no_row_counts_as_none(adapter, database, ending):
+    handler = forbidding(ending, "SELECT pg_advisory_xact_lock(1)", NO_ROWS)
+    compare(database, adapter(handler), 403, "", stored=False)
+
+
+def test_function_writes_to_a_table_in_which_another_statement_finds_no_row(adapter, database):
+    compare(database, adapter(forbidding("returned", NO_ROWS, CALL)), 403, "a")
+
+
+@only(["django"])
+def test_unseen_write_after_a_statement_that_finds_no_row(adapter, database):
+    def handler(writer):
+        writer.commit("DELETE FROM orders WHERE false")
+        with writer.connection.cursor() as cursor:
+            cursor.callproc("add_entry", ["a"])
+        return 403
+
+    compare(database, adapter(handler), 403, "a")
+
+
+@only(DJANGO)
+@endings
+def test_atomic_requests(adapter, database, monkeypatch, request, ending):
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    # Only django-ninja commits the request's transaction after an exception.
+    is_kept = ending == "returned" or request.node.callspec.params["adapter"] == "ninja"
+    compare(database, adapter(forbidding(ending, WRITE)), 403, "a" * is_kept, stored=is_kept)
+
+
+@endings
+def test_option_rolls_back(adapter, database, ending):
+    send = adapter(forbidding(ending, WRITE), rollback_client_errors=True)
+    compare(database, send, 403, "a", stored=False, keyed_rows="")
+
+
+@endings
+@writes
+def test_required_key_needs_the_option(adapter, database, logged, ending, write):
+    assert reason(adapter(forbidding(ending, write), required=True)(new_key())) == CONFIGURATION
+    assert rows(database) == []
+    assert "rollback_client_errors=False" in logged(ENTRY)[0]
+
+
+@endings
+@pytest.mark.parametrize("rolls_back", [False, True])
+def test_required_key_with_the_option(adapter, database, ending, rolls_back):
+    send = adapter(forbidding(ending, WRITE), required=True, rollback_client_errors=rolls_back)
+    assert send(new_key()).status_code == 403
+    assert rows(database) == ([] if rolls_back else ["a"])
+
+
+@endings
+def test_required_key_without_a_write(adapter, ending):
+    assert adapter(forbidding(ending, NO_ROWS), required=True)(new_key()).status_code == 403
+
+
+def test_transient_status_rolls_back_without_an_error(adapter, database):
+    send = adapter(lambda writer: writer.add("a") or 423, required=True, **TRANSIENT)
+    assert send(new_key()).status_code == 423
+    assert rows(database) == []
+
+
+def after_a_violation(status, *statements):
+    def handler(writer):
+        with suppress(IntegrityError, exc.IntegrityError):
+            for statement in *statements, "INSERT INTO entry (item) VALUES (NULL)":
+                writer.commit(statement)
+        return status
+
+    return handler
+
+
+@only(SQLALCHEMY)
+@writes
+def test_session_keeps_its_commits_after_a_failed_statement(adapter, database, write):
+    compare(database, adapter(after_a_violation(403, write)), 403, "a")
+
+
+@only(DJANGO)
+@writes
+def test_failed_statement_in_autocommit_does_not_hide_the_loss(adapter, database, logged, write):
+    assert reason(adapter(after_a_violation(403, write))(new_key())) == CONFIGURATION
+    assert rows(database) == []
+    assert logged(ENTRY)
+
+
+@only(DJANGO)
+def test_failed_statement_after_a_function_that_cannot_write(adapter, database):
+    compare(database, adapter(after_a_violation(403, "SELECT random()")), 403, "", stored=False)
+
+
+def test_transient_status_after_a_failed_statement(adapter, database):
+    assert adapter(after_a_violation(423, WRITE), **TRANSIENT)(new_key()).status_code == 423
+    assert rows(database) == []
+
+
+@pytest.mark.parametrize(
+    ("statement", "expected"), [(WRITE, CONFIGURATION), ("SELECT 1", (403, "insufficient_balance"))]
+)
+def test_error_of_the_package_does_not_hide_the_loss(adapter, database, statement, expected):
+    def handler(writer):
+        writer.commit(statement)
+        raise pg_idempotency.InsufficientBalanceError("insufficient balance")
+
+    assert reason(adapter(handler)(new_key())) == expected
+    assert rows(database) == []
+
+
+def test_handler_for_all_exceptions_in_fastapi_does_not_hide_the_loss(database):
+    def handler(session):
+        add(session, *new_key().values())
+        session.commit()
+        raise LookupError
+
+    app = fastapi_app(handler)
+    app.add_exception_handler(Exception, lambda *_: fastapi.Response(status_code=403))
+    assert reason(send_to(app)(new_key())) == CONFIGURATION
+
+
+def always_committing():
+    with Session(engine) as session:
+        try:
+            yield session
+        finally:
+            session.commit()
+
+
+@pytest.mark.parametrize("write", [add, lambda session: session.add(Entry(item="a"))], ids=["flushed", "unflushed"])
+@pytest.mark.parametrize("framework", ["flask", "fastapi"])
+def test_clean_up_commits_after_a_raised_error(database, framework, write):
+    def handler(session):
+        write(session)
+        raise Forbidden
+
+    if framework == "flask":
+        app = flask_app(handler, commits_later=True)
+    else:
+        app = fastapi_app(handler, session=always_committing)
+    compare(database, send_to(app), 403, "a")
+
+
+def test_uncommitted_write_of_authentication_is_not_kept(database):
+    def scope(session: S):
+        add(session)
+        return "ada"
+
+    app = application(lambda: fastapi.Response(status_code=403), closing, scope)
+    compare(database, send_to(app), 403, "", stored=False)
+
+
+def test_flushed_write_in_the_applications_transaction_stays(database):
+    app = fastapi_app(lambda session: add(session) or 403, session=in_engine_block)
+    compare(database, send_to(app), 403, "a")
+
+
+def test_commit_in_the_transaction_of_a_test_stays(database):
+    def handler(session):
+        add(session)
+        session.commit()
+        raise Forbidden
+
+    def joining():
+        with Session(connection, join_transaction_mode="create_savepoint") as session:
+            yield session
+
+    database.execute("DELETE FROM entry")
+    with engine.connect() as connection, connection.begin():
+        assert send_to(fastapi_app(handler, session=joining))(new_key()).status_code == 403
+        assert connection.scalars(text("SELECT item FROM entry")).all() == ["a"]
+
+
+@pytest.mark.parametrize("commits", [False, True])
+def test_middleware_decides_about_its_own_transaction(database, commits):
+    def from_middleware(request: fastapi.Request):
+        return request.state.session
+
+    app = fastapi_app(lambda session: add(session) or 403, session=from_middleware)
+
+    @app.middleware("http")
+    async def in_transaction(request, call_next):
+        with Session(engine) as request.state.session:
+            request.state.session.begin()
+            response = await call_next(request)
+            if commits:
+                request.state.session.commit()
+        return response
+
+    compare(database, send_to(app), 403, "a" * commits, stored=commits)

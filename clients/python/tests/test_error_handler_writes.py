@@ -1,0 +1,131 @@
+"""An error handler's write survives every response, and the handler's writes stay only with a 4xx."""
+
+import fastapi
+import pytest
+from adapter_support import DJANGO, only
+from comparison import Entry, add, compare, engine, events, new_key, reason, rows
+from django.conf import settings
+from rules_support import fastapi_app, flask_app, send_to
+from sqlalchemy.orm import Session
+from werkzeug.exceptions import Forbidden
+
+CONFIGURATION = 500, "configuration"
+
+
+def forbidding(writer):
+    writer.add("a")
+    raise writer.forbidden
+
+
+def forbidding_at_once(writer):
+    raise writer.forbidden
+
+
+def crashing(writer):
+    writer.add("a")
+    raise LookupError
+
+
+def auditing(status):
+    return lambda writer: writer.add("log") or status
+
+
+def test_both_writes_stay_with_a_client_error(adapter, database):
+    compare(database, adapter(forbidding, auditing(403)), 403, ["a", "log"])
+
+
+@pytest.mark.parametrize("handler", [forbidding, crashing])
+@pytest.mark.parametrize("status", [408, 423, 502])
+def test_only_the_audit_row_survives_a_rollback(adapter, database, handler, status):
+    """The contract lists 423 as transient."""
+    assert adapter(handler, auditing(status), operation="picky:v1")(new_key()).status_code == status
+    assert rows(database) == ["log"]
+    assert events[-1:] == ["log"] and "a" not in events
+
+
+def test_key_is_free_after_the_audit_row_was_written_again(adapter, database):
+    handlers = [lambda writer: writer.add("b") or 201, forbidding]
+    send, key = adapter(lambda writer: handlers.pop()(writer), auditing(502)), new_key()
+    assert [send(key).status_code for _ in range(2)] == [502, 201]
+    assert rows(database) == ["b", "log"]
+
+
+def test_audit_row_survives_the_error_of_a_required_key(adapter, database):
+    assert reason(adapter(forbidding, auditing(403), required=True)(new_key())) == CONFIGURATION
+    assert rows(database) == ["log"]
+
+
+def test_audit_row_is_no_write_of_the_handler(adapter, database):
+    assert adapter(forbidding_at_once, auditing(403), required=True)(new_key()).status_code == 403
+    assert rows(database) == ["log"]
+
+
+def test_own_exception_keeps_the_writes(adapter, database):
+    compare(database, adapter(crashing, lambda _: 403), 403, "a")
+
+
+def test_own_exception_with_an_audit_row_does_not_hide_the_loss(adapter, database):
+    assert reason(adapter(crashing, auditing(403))(new_key())) == CONFIGURATION
+    assert rows(database) == ["log"]
+
+
+def test_write_that_cannot_run_again_is_logged(adapter, database, logged):
+    def on_error(writer):
+        writer.commit("INSERT INTO entry (item) VALUES ((SELECT 'log' FROM entry WHERE item = 'a'))")
+        return 502
+
+    assert adapter(forbidding, on_error)(new_key()).status_code == 502
+    assert rows(database) == []
+    assert logged("an error handler's writes are lost")
+
+
+@only(list(DJANGO)[1:])
+@pytest.mark.parametrize("handler", [forbidding, crashing])
+def test_audit_row_survives_with_atomic_requests(adapter, database, monkeypatch, handler):
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    assert adapter(handler, auditing(502))(new_key()).status_code == 502
+    assert (rows(database), events) == (["log"], ["log"])
+
+
+@only(list(DJANGO)[1:])
+def test_audit_row_with_atomic_requests_is_no_write_of_the_view(adapter, database, monkeypatch):
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    assert adapter(forbidding_at_once, auditing(403), required=True)(new_key()).status_code == 403
+    assert rows(database) == ["log"]
+
+
+def committing_then_forbidding(session):
+    add(session)
+    session.commit()
+    raise Forbidden
+
+
+@pytest.mark.parametrize("flushes", [False, True])
+def test_teardown_commits_the_audit_rows_after_a_server_error(database, flushes):
+    def on_error(_):
+        with app.session.begin_nested() as savepoint:
+            add(app.session, "undone")
+            savepoint.rollback()
+        app.session.add_all([Entry(item="log 1"), Entry(item="log 2 %")])
+        if flushes:
+            app.session.flush()
+        return "", 502
+
+    database.execute("DELETE FROM entry")
+    app = flask_app(committing_then_forbidding, commits_later=True)
+    app.register_error_handler(Forbidden, on_error)
+    assert send_to(app)(new_key()).status_code == 502
+    assert rows(database) == ["log 1", "log 2 %"]
+
+
+def test_second_session_in_autocommit_mode_does_not_wait_for_the_request(database):
+    def on_error(*_):
+        with Session(engine.execution_options(isolation_level="AUTOCOMMIT")) as session:
+            add(session)
+        return fastapi.Response(status_code=502)
+
+    database.execute("DELETE FROM entry")
+    app = fastapi_app(committing_then_forbidding)
+    app.add_exception_handler(403, on_error)
+    assert send_to(app)(new_key()).status_code == 502
+    assert rows(database) == ["a"]
