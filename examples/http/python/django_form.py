@@ -32,7 +32,6 @@ class OrderForm(forms.Form):
     mode="transaction",
     key_from=lambda request: request.POST.get("key"),
     wait_timeout=10,  # A double click waits for the first result.
-    rollback_client_errors=True,  # An invalid form leaves its key unused.
 )
 def order(request: HttpRequest) -> HttpResponse:
     form = OrderForm(request.POST if request.method == "POST" else None)

@@ -58,7 +58,7 @@ def invite(request: Request) -> Response:
 @api_view(["POST"])
 @permission_classes([permissions.IsAuthenticated])
 def check_code(request: Request) -> Response:
-    """Is exempt, because the count must survive the exception. The code stands in for one sent to the customer."""
+    """The count survives the 403, with or without a key. The code stands in for one sent to the customer."""
     if WrongCode.objects.filter(customer=request.user.pk).count() >= 3:
         raise exceptions.Throttled
     if request.data["code"] != "1234":
@@ -72,10 +72,10 @@ router.register("orders", OrderViewSet, basename="order")
 urlpatterns: list[URLPattern | URLResolver] = [
     path("", include(router.urls)),
     path("invitations", invite, name="invite"),
-    path("codes", check_code, name="check_code"),
+    path("codes", check_code),
 ]
 
-EXEMPT = {"login", "invite", "check_code", "create_payment"}
+EXEMPT = {"login", "invite", "create_payment"}
 
 
 def is_exempt(request: HttpRequest) -> bool:

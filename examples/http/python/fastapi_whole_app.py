@@ -29,7 +29,7 @@ app = FastAPI()
 idempotent = Idempotency(session=get_session, scope=current_customer)
 idempotent.init_app(app)
 
-EXEMPT = {"login", "invite", "check_code", "create_payment"}
+EXEMPT = {"login", "invite", "create_payment"}
 Protected = idempotent.route_class(
     mode="transaction", exempt=lambda route: route.name in EXEMPT
 )
@@ -44,7 +44,7 @@ def invite(email: Annotated[str, Body(embed=True)]) -> None:
 
 @router.post("/codes", status_code=204)
 def check_code(code: Annotated[str, Body(embed=True)], customer: Customer, session: Session) -> None:
-    """Is exempt, because the count must survive the exception. The code stands in for one sent to the customer."""
+    """The count survives the 403, with or without a key. The code stands in for one sent to the customer."""
     caller = {"customer": customer}
     if session.scalar(text("SELECT count(*) >= 3 FROM wrong_codes WHERE customer = :customer"), caller):
         raise HTTPException(429)

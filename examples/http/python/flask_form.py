@@ -21,7 +21,6 @@ PAGE = """<form method="post">
     mode="transaction",
     key_from=lambda: request.form.get("key"),
     wait_timeout=10,  # A double click waits for the first result.
-    rollback_client_errors=True,  # An invalid form leaves its key unused.
 )
 def order_form() -> ResponseReturnValue:
     item, error = request.form.get("item", ""), ""

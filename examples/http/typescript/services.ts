@@ -25,7 +25,7 @@ export async function invite(customer: string, email: string): Promise<{ id: num
   return rows[0];
 }
 
-/** Stands in for a one-time code. The row for a wrong code must survive the 401, so its route is exempt. */
+/** Stands in for a one-time code. Its route is exempt, because it returns a token. */
 export async function checkCode(customer: string, code: string): Promise<boolean> {
   if (code === '123456') return true;
   await pool.query('INSERT INTO wrong_codes (customer) VALUES ($1)', [customer]);
