@@ -5,7 +5,7 @@
     pages.py ROOT session CHAPTER FOLDER     that chapter as a psql script; its Python blocks are written to FOLDER
     pages.py ROOT judge CHAPTER              what psql printed, on standard input, against what the page says
     pages.py ROOT links                      links and anchors of every page, and how long the pages are
-    pages.py ROOT reference                  docs/reference*.md and docs/deprecated.md against the extension's objects:
+    pages.py ROOT reference                  docs/reference*.md against the extension's objects:
                                              catalog.sql's answer on standard input
 
 A chapter is what stands under a heading of the first or second level, or a whole tutorial. Its blocks are run in their
@@ -304,7 +304,7 @@ def reasons(root: Path) -> set[str]:
 
 def check_reference(root: Path, catalog: Catalog) -> Iterator[str]:
     """Every object has its place, and its signature or its columns stand there as the catalog has them."""
-    pages = [page for page in manual(root) if page.name.startswith("reference") or page.name == "deprecated"]
+    pages = [page for page in manual(root) if page.name.startswith("reference")]
     source = "\n".join(page.path.read_text(encoding="utf-8") for page in pages)
     indexed = INDEX_ROW.findall((root / "docs" / "reference.md").read_text(encoding="utf-8"))
     headings = " ".join(heading for page in pages for _, heading in page.headings)
