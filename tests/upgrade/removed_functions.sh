@@ -22,13 +22,13 @@ PGUSER=bank update_and_sync granted
 check 'a grant does not keep the update from dropping the function' '' \
     "$(sql -d granted -c "SELECT to_regproc('define_operation')")"
 
-# The dump from before the update repeats that grant, so the restore must omit it for the removed functions.
-REMOVED='(define|alter)_operation|idempotency_(write_contract|as_contract|comparable_settings|argument_settings|visible_since)'
+# The dump from before the update repeats that grant, so the changelog's filter must omit it.
+REMOVED=$(sed -n "s/^pg_restore -l shop.dump | grep -vE '\(.*define.*\)' > shop.list$/\1/p" CHANGELOG.md)
 restore() { "$CLUSTER_BIN/pg_restore" -d restored --single-transaction "$@" "$WORK/dump"; }
 new_database restored bank
 sql -U bank -c 'CREATE EXTENSION idempotency'
 check_match 'the whole dump is rejected' 'function .* does not exist' "$(fails restore)"
-"$CLUSTER_BIN/pg_restore" -l "$WORK/dump" | grep -vE " ACL .* FUNCTION ($REMOVED)\(" >"$WORK/list"
+"$CLUSTER_BIN/pg_restore" -l "$WORK/dump" | grep -vE "$REMOVED" >"$WORK/list"
 restore -L "$WORK/list"
 sync_grants -U bank
 check_replays restored bank
