@@ -295,7 +295,7 @@ def reasons(root: Path) -> set[str]:
         text = path.read_text(encoding="utf-8").split("#[cfg(test)]")[0]
         found |= set(re.findall(r'Report::new\(\s*"([0-9A-Z]{5})"', text))
         found |= set(re.findall(r'\.reason\(\s*"(idempotency_\w+)"', text))
-    for path in (root / "sql").rglob("*.sql"):
+    for path in (root / "sql").glob("*/**/*.sql"):  # Omits the update scripts, which have removed functions too.
         text = path.read_text(encoding="utf-8")
         found |= set(re.findall(r"idempotency_raise\(\s*'([0-9A-Z]{5})'", text))
         found |= set(re.findall(r"ERRCODE = '([0-9A-Z]{5})'", text))

@@ -95,9 +95,9 @@ catalog='{"others": ["f_g"], "entries": [
     {"kind": "view", "name": "v_w", "signature": null, "parts": ["one"]},
     {"kind": "setting", "name": "s.t", "signature": null, "parts": []}]}'
 cat >docs/reference.md <<'MD'
-| [`f_g`](deprecated.md#f_g) | Does nothing |
+| [`f_g`](reference-calls.md#f_g) | Does nothing |
 MD
-cat >docs/deprecated.md <<'MD'
+cat >docs/reference-calls.md <<'MD'
 ### f_g
 `f_g(a text)
 → text`
@@ -109,13 +109,13 @@ MD
 check 'a complete reference passes' '' "$(pages reference <<<"$catalog")"
 
 cat >docs/reference.md <<'MD'
-| [`f_g`](deprecated.md#another) | Does nothing |
+| [`f_g`](reference-calls.md#another) | Does nothing |
 MD
 check 'a wrong link in the index is reported' 'docs/reference.md does not list the function f_g' \
     "$(fails pages reference <<<"$catalog")"
 
 # The reference now has a wrong signature and a removed function, and lacks everything else.
-rm docs/deprecated.md
+rm docs/reference-calls.md
 cat >docs/reference-views.md <<'MD'
 ### f_g, old_f
 `f_g(a int) → text`

@@ -98,7 +98,12 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
             .await?;
     }
     if faults.contains(Fault::Purge) {
-        let retention = "SELECT configure_operation('deposit:v1', '{\"retention\": \"1 second\", \"tombstone_retention\": \"1000 years\"}')";
+        // Before the fault `Update`, the database has the first release, which lacks configure_operation.
+        let retention = r#"DO $$ BEGIN
+            PERFORM configure_operation('deposit:v1', '{"retention": "1 second", "tombstone_retention": "1000 years"}');
+        EXCEPTION WHEN undefined_function THEN
+            PERFORM define_operation('deposit:v1', retention => '1 second', tombstone_retention => '1000 years');
+        END $$"#;
         control.batch(retention).await?;
     }
 
