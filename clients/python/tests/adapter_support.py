@@ -39,6 +39,14 @@ class Writer:
             with connection.cursor() as cursor:
                 cursor.execute(sql)
 
+    def notify(self, name):
+        """Commits only a callback, which notes the name in `events`."""
+        if self.session:
+            after_commit(self.session, lambda: events.append(name))
+            self.commit("SELECT 1")
+        else:
+            transaction.on_commit(lambda: events.append(name))
+
     def add(self, item):
         """Commits a row, and then notes its name in `events`."""
         if self.session:

@@ -3,9 +3,10 @@
 from functools import wraps
 from typing import Annotated
 
+import pg_idempotency
 import pytest
 from comparison import new_key
-from fastapi import APIRouter, Depends, FastAPI, Response
+from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Response
 from fastapi.exceptions import RequestValidationError
 from fastapi.testclient import TestClient
 from pg_idempotency.fastapi import Idempotency
@@ -43,8 +44,8 @@ class Shop:
         self.idempotent = Idempotency(session=closing, scope=lambda: "ada", mode="attempt")
         self.idempotent.init_app(self.app)
 
-    def send(self):
-        return TestClient(self.app).post("/?coupon=spring", json={"coupon": "spring"}, headers=self.key)
+    def send(self, **headers):
+        return TestClient(self.app).post("/?coupon=spring", json={"coupon": "spring"}, headers=self.key | headers)
 
 
 @pytest.fixture
@@ -75,6 +76,34 @@ def test_invalid_request_leaves_a_new_key_unused(shop, statements):
     coupons.clear()
     assert shop.send().status_code == 422
     assert statements == ["find_request"]
+
+
+def test_invalid_request_does_not_claim_a_released_key(shop, database):
+    def fail_once(body: Order):
+        return Response(status_code=statuses.pop())
+
+    statuses = [201, 503]
+    pg_idempotency.configure_operation(database, "again:v1", repeatable=True)
+    shop.app.post("/")(shop.idempotent(operation="again:v1")(fail_once))
+    assert shop.send().status_code == 503
+    coupons.clear()
+    assert shop.send().status_code == 422
+    coupons.add("spring")
+    assert shop.send().status_code == 201
+
+
+@pytest.mark.parametrize("status", [400, 403])
+def test_no_replay_after_an_invalid_header(shop, status):
+    def check(token):
+        if token != "right":
+            raise HTTPException(status)
+
+    def handler(token: Annotated[str, Header(), AfterValidator(check)]):
+        return "secret"
+
+    shop.app.post("/")(shop.idempotent()(handler))
+    responses = shop.send(token="right"), shop.send(token="wrong"), shop.send()
+    assert [each.status_code for each in responses] == [200, status, 422]
 
 
 def permit_by_query(coupon: Coupon):

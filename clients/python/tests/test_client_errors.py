@@ -2,11 +2,12 @@
 
 from contextlib import suppress
 
+import django_support
 import fastapi
 import pg_idempotency
 import pytest
-from adapter_support import DJANGO, SQLALCHEMY, only
-from comparison import Entry, add, compare, engine, new_key, reason, rows
+from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
+from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.db import IntegrityError
 from rules_support import fastapi_app, flask_app, send_to
@@ -53,6 +54,21 @@ def test_write_that_finds_no_row_counts_as_none(adapter, database, ending):
     compare(database, adapter(handler), 403, "", stored=False)
 
 
+def notifying(ending):
+    return lambda writer: writer.notify("job") or forbidding(ending)(writer)
+
+
+@endings
+def test_committed_callback_runs_once(adapter, database, ending):
+    compare(database, adapter(notifying(ending)), 403, "")
+
+
+@endings
+def test_committed_callback_needs_the_option_with_a_required_key(adapter, ending):
+    assert reason(adapter(notifying(ending), required=True)(new_key())) == CONFIGURATION
+    assert events == []
+
+
 def test_function_writes_to_a_table_in_which_another_statement_finds_no_row(adapter, database):
     compare(database, adapter(forbidding("returned", NO_ROWS, CALL)), 403, "a")
 
@@ -75,6 +91,55 @@ def test_atomic_requests(adapter, database, monkeypatch, request, ending):
     # Only django-ninja commits the request's transaction after an exception.
     is_kept = ending == "returned" or request.node.callspec.params["adapter"] == "ninja"
     compare(database, adapter(forbidding(ending, WRITE)), 403, "a" * is_kept, stored=is_kept)
+
+
+def test_decorator_can_write_after_an_unstored_response_with_atomic_requests(database, monkeypatch):
+    def audited(request):
+        response = django_view(lambda _: 404, None)(request)
+        Writer(None).commit(WRITE)
+        return response
+
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    database.execute("DELETE FROM entry")
+    assert (django_support.sender(audited)(new_key()).status_code, rows(database)) == (404, ["a"])
+
+
+def test_dependency_can_write_in_its_block_after_an_unstored_response(database):
+    def audited():
+        with Session(engine) as session, session.begin():
+            yield session
+            add(session)
+
+    send, key = send_to(fastapi_app(lambda _: 404, session=audited)), new_key()
+    for _ in range(2):
+        database.execute("DELETE FROM entry")
+        assert ("idempotent-replayed" in send(key).headers, rows(database)) == (False, ["a"])
+
+
+def test_block_that_commits_after_an_exception_does_not_hide_the_loss(database):
+    def keeping():
+        with Session(engine) as session:
+            session.begin()
+            try:
+                yield session
+            finally:
+                session.commit()
+
+    def handler(session):
+        add(session)
+        raise Forbidden
+
+    database.execute("DELETE FROM entry")
+    assert reason(send_to(fastapi_app(handler, session=keeping))(new_key())) == CONFIGURATION
+
+
+def test_conflict_of_the_package_rolls_back(adapter, database):
+    def handler(writer):
+        writer.commit(WRITE)
+        raise pg_idempotency.InProgressError("busy")
+
+    assert reason(adapter(handler)(new_key())) == (409, "in_progress")
+    assert rows(database) == []
 
 
 @endings

@@ -1,6 +1,7 @@
 """An error handler's write survives every response, and the handler's writes stay only with a 4xx."""
 
 import fastapi
+import pg_idempotency
 import pytest
 from adapter_support import DJANGO, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
@@ -79,6 +80,17 @@ def test_write_that_cannot_run_again_is_logged(adapter, database, logged):
     assert logged("an error handler's writes are lost")
 
 
+def test_write_does_not_run_again_if_the_exception_names_a_transient_status(adapter, database):
+    def on_error(writer):
+        writer.commit("INSERT INTO entry (item) SELECT 'log' FROM nextval('runs')")
+        return 403
+
+    pg_idempotency.configure_operation(database, "lenient:v1", transient_statuses=[403])
+    database.execute("DROP SEQUENCE IF EXISTS runs; CREATE SEQUENCE runs; GRANT USAGE ON runs TO shop")
+    assert adapter(forbidding, on_error, operation="lenient:v1")(new_key()).status_code == 403
+    assert (rows(database), database.execute("SELECT last_value FROM runs").fetchone()) == (["log"], (1,))
+
+
 @only(list(DJANGO)[1:])
 @pytest.mark.parametrize("handler", [forbidding, crashing])
 def test_audit_row_survives_with_atomic_requests(adapter, database, monkeypatch, handler):
@@ -90,8 +102,10 @@ def test_audit_row_survives_with_atomic_requests(adapter, database, monkeypatch,
 @only(list(DJANGO)[1:])
 def test_audit_row_with_atomic_requests_is_no_write_of_the_view(adapter, database, monkeypatch):
     monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
-    assert adapter(forbidding_at_once, auditing(403), required=True)(new_key()).status_code == 403
-    assert rows(database) == ["log"]
+    send, key = adapter(forbidding_at_once, auditing(403), required=True), new_key()
+    for _ in range(2):  # Nothing is stored, so the error handler runs again.
+        database.execute("DELETE FROM entry")
+        assert (send(key).status_code, rows(database)) == (403, ["log"])
 
 
 def committing_then_forbidding(session):

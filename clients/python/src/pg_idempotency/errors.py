@@ -282,7 +282,6 @@ def is_lost(error: BaseException) -> bool:
 
 def differing_paths(detail: str) -> list[str]:
     """Returns the paths in the DETAIL of a mismatch, whose format docs/reference-errors.md defines."""
-    # This wording is frozen, because released packages parse it.
     paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")
     # A name can contain a comma, so this splits only before a slash or an ellipsis.
     return re.split(r", (?=/|…|\.\.\.)", paths) if paths else []

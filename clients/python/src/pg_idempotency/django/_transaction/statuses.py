@@ -12,15 +12,12 @@ CLIENT_ERRORS = Http404, PermissionDenied, BadRequest, SuspiciousOperation, Mult
 _API_ERRORS = ("rest_framework.exceptions", "APIException"), ("ninja.errors", "HttpError")
 
 
-def named_status(error: Exception) -> int | None:
+def named_status(error: BaseException) -> int | None:
     """Returns the status that a framework's exception names. That of a provider's library names another response."""
     if any(is_instance(error, *name) for name in _API_ERRORS):
         return int(cast(Any, error).status_code)
     if is_instance(error, "ninja.errors", "ValidationError"):
         return 422
+    if isinstance(error, Http404 | PermissionDenied):
+        return 404 if isinstance(error, Http404) else 403
     return 400 if isinstance(error, CLIENT_ERRORS) else None
-
-
-def status_of(error: BaseException) -> int:
-    """Returns 400 for an exception that Django turns into any 4xx response, and otherwise 500."""
-    return 400 if isinstance(error, CLIENT_ERRORS) else 500
