@@ -12,14 +12,7 @@ const DECODERS = new Map<string, Decoder | undefined>([
   ['br', zlib.brotliDecompress],
   ['zstd', (zlib as { zstdDecompress?: Decoder }).zstdDecompress], // Node.js 22.15 and later.
 ]);
-const DESCRIBES_ENCODED_BODY = new Set([
-  'content-encoding',
-  'content-digest',
-  'content-md5',
-  'digest',
-  'repr-digest',
-  'etag',
-]);
+const DESCRIBES_ENCODED_BODY = /^(content-(encoding|digest|md5)|(repr-)?digest|etag)$/;
 
 const split = (list: string, separator: string) => list.split(separator).map((item) => item.trim().toLowerCase());
 
@@ -64,5 +57,5 @@ export async function acceptable(
       throw new NotAcceptableError(message, { cause });
     }
   }
-  return { ...response, headers: response.headers.filter(([name]) => !DESCRIBES_ENCODED_BODY.has(name)), body };
+  return { ...response, headers: response.headers.filter(([name]) => !DESCRIBES_ENCODED_BODY.test(name)), body };
 }

@@ -32,7 +32,7 @@ async function comparison(framework, extras = {}) {
     const write = (item, client = pool) => client.query(sql(item));
     seen.runs++;
     const running = (async () => seen.style({ ...context, db: pool, customer: seen.customer, sql, write }))();
-    seen.finished = running.catch(() => (seen.raised = true));
+    seen.finished = running.catch((error) => (seen.error = error));
     return running;
   }
   const options = { pool, scope: () => current.customer, mode: 'attempt' };
@@ -61,7 +61,8 @@ async function comparison(framework, extras = {}) {
     const retry = await observe(style, { ...request, key: 'k' }, first.customer);
     assert.deepEqual([retry.rows, retry.runs], [expected.rows, 0]);
     // The Fetch API adapter never sees the framework's response to a thrown error.
-    if (first.response.status >= 500 || (framework === 'fetch' && first.raised)) {
+    const { status } = first.response;
+    if (status >= 500 || status === 408 || (framework === 'fetch' && first.error instanceof Error)) {
       return assert.equal(retry.response.reason, 'outcome_unknown');
     }
     assert.deepEqual(visible(retry.response, 'set-cookie'), visible(first.response, 'set-cookie'));

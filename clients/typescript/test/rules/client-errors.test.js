@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
-import { configureOperation, once } from 'pg-idempotency';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { afterCommit, configureOperation, InProgressError, once } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/fetch';
 import { httpError, inTransaction } from '../comparison/queries.js';
 import { insert, items, select } from '../support/database.js';
@@ -87,15 +88,67 @@ test('a transient status undoes a committed write', async () => {
   assert.deepEqual(await rows(), []);
 });
 
-test('a write that follows a sent 4xx stays, as it does without a key', async () => {
-  const received = gate();
-  let counting;
-  const handler = ({ write, respond }) => (respond(403), (counting = received.then(() => write('count'))));
+for (const [name, options, end] of [
+  ['a sent 4xx', { pool: wrapper }, ENDINGS.sent],
+  ['a thrown 4xx', { pool: wrapper }, ENDINGS.thrown],
+  ['a sent 4xx with rollbackClientErrors: false', { rollbackClientErrors: false }, ENDINGS.sent],
+]) {
+  test(`a write that follows ${name} stays`, async () => {
+    const received = gate();
+    let counting;
+    const handler = (context) => ((counting = received.then(() => context.write('count'))), end(context, 403));
+    const { send, rows } = await route('express', handler, options);
+    assert.equal((await send({ key })).status, 403);
+    received.open();
+    await counting;
+    assert.deepEqual(await rows(), ['count']);
+  });
+}
+
+for (const [ending, end] of Object.entries(ENDINGS)) {
+  test(`a callback runs once after a ${ending} 4xx without writes, as it does without a key`, async () => {
+    let calls = 0;
+    const handler = (context) => (afterCommit(context.request, () => calls++), end(context, 403));
+    const { send } = await route('express', handler, { pool: wrapper });
+    assert.deepEqual([(await send({ key })).status, (await send({ key })).replayed, calls], [403, true, 1]);
+  });
+
+  test(`a ${ending} 4xx keeps the write of a statement that reports no rows`, async () => {
+    const query = `WITH added AS (INSERT INTO orders (customer, item) VALUES ($1, 'count'))
+                   DELETE FROM orders WHERE false`;
+    const handler = (context) => context.db.query(query, [context.customer]).then(() => end(context, 403));
+    const { send, rows } = await route('express', handler, { pool: wrapper });
+    assert.equal((await send({ key })).status, 403);
+    assert.deepEqual(await rows(), ['count']);
+  });
+
+  test(`a ${ending} 4xx is not stored after a statement that has found no row`, async () => {
+    const handler = (context) => context.db.query('DELETE FROM orders WHERE (false)').then(() => end(context, 404));
+    const { send } = await route('express', handler, { pool: wrapper, required: true });
+    assert.deepEqual([(await send({ key })).status, (await send({ key })).replayed], [404, false]);
+  });
+}
+
+test("the package's own 409 rolls back, so that the retry can finish", async () => {
+  const errors = [new InProgressError('busy')];
+  const handler = ({ write, respond }) =>
+    write('order').then(() => (errors.length ? Promise.reject(errors.pop()) : void respond(201)));
   const { send, rows } = await route('express', handler, { pool: wrapper });
-  assert.equal((await send({ key })).status, 403);
-  received.open();
-  await counting;
-  assert.deepEqual(await rows(), ['count']);
+  assert.deepEqual([(await send({ key })).status, (await send({ key })).status], [409, 201]);
+  assert.deepEqual(await rows(), ['order']);
+});
+
+test('a thrown 4xx does not commit a transaction whose BEGIN was still queued', async () => {
+  let transfer;
+  function handler({ db, write }) {
+    const slow = db.query('SELECT pg_sleep(1.3)');
+    transfer = inTransaction(db, (client) => write('debit', client), 'BEGIN', 'ROLLBACK').catch(ignore);
+    return Promise.all([slow, sleep(50).then(() => Promise.reject(httpError(403)))]);
+  }
+  const { send, rows } = await route('express', handler, { pool: wrapper });
+  await send({ key });
+  await transfer;
+  assert.deepEqual(await rows(), []);
 });
 
 describe('a failed statement after a write that no command tag shows', () => {
@@ -124,6 +177,10 @@ describe('a failed statement after a write that no command tag shows', () => {
 
     test(`a ${ending} 4xx stands if the handler has only read`, async () => {
       assert.equal((await send(({ db }) => db.query('SELECT count(*), random() FROM orders'), end)).status, 409);
+    });
+
+    test(`a ${ending} 4xx stands if the handler's write has found no row`, async () => {
+      assert.equal((await send(({ db }) => db.query('DELETE FROM orders WHERE (false)'), end)).status, 409);
     });
 
     test(`a ${ending} 4xx stands if the handler has rolled the write back`, async () => {
