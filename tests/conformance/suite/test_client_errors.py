@@ -1,7 +1,7 @@
 """What a 4xx response does to the handler's writes in transaction mode."""
 
 import pytest
-from support import NODE, PYTHON, VIOLATION, Client
+from support import NODE, PYTHON, VIOLATION, Client, until
 
 UNDECIDED = 500, "configuration"
 ENTRY = "troubleshooting.md#a-4xx-response-follows-a-write"
@@ -73,7 +73,7 @@ def test_only_commit_keeps_the_writes_in_axum(client, key):
 @pytest.mark.parametrize("key", ["k", None])
 def test_plain_pool_must_choose_what_a_sent_response_does(client, app, key):
     assert client.send(key=key, status=403).problem == UNDECIDED
-    assert ENTRY in app.output()
+    until(lambda: ENTRY in app.output())
     client.assert_rolled_back()
 
 
@@ -83,7 +83,8 @@ def test_required_route_must_choose(client, app, committing, ending):
     if is_undone_without_a_key(app, ending):
         assert response.status == 403
     else:
-        assert response.problem == UNDECIDED and ENTRY in app.output()
+        assert response.problem == UNDECIDED
+        until(lambda: ENTRY in app.output())
     client.assert_rolled_back(f"{committing}required")
 
 
