@@ -98,7 +98,7 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
             .await?;
     }
     if faults.contains(Fault::Purge) {
-        // Before the fault `Update`, the database has the first release, which lacks configure_operation.
+        // Falls back like `OPERATIONS_DEFINED`.
         let retention = r#"DO $$ BEGIN
             PERFORM configure_operation('deposit:v1', '{"retention": "1 second", "tombstone_retention": "1000 years"}');
         EXCEPTION WHEN undefined_function THEN
