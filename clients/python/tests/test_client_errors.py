@@ -104,6 +104,32 @@ def test_decorator_can_write_after_an_unstored_response_with_atomic_requests(dat
     assert (django_support.sender(audited)(new_key()).status_code, rows(database)) == (404, ["a"])
 
 
+SET_TENANT, ADD_TENANT = "SET LOCAL app.tenant = 'a'", "INSERT INTO entry (item) VALUES (current_setting('app.tenant'))"
+
+
+@pytest.mark.parametrize("status", [404, 503])
+def test_decorator_keeps_its_setting_after_an_unstored_response_with_atomic_requests(database, monkeypatch, status):
+    def as_tenant(request):
+        Writer(None).commit(SET_TENANT)
+        response = django_view(lambda _: status, None)(request)
+        Writer(None).commit(ADD_TENANT)
+        return response
+
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    database.execute("DELETE FROM entry")
+    assert (django_support.sender(as_tenant)(new_key()).status_code, rows(database)) == (status, ["a"])
+
+
+def test_dependency_keeps_its_setting_after_an_unstored_response(database):
+    def as_tenant():
+        with Session(engine) as session, session.begin():
+            session.execute(text(SET_TENANT))
+            yield session
+            session.execute(text(ADD_TENANT))
+
+    compare(database, send_to(fastapi_app(lambda _: 404, session=as_tenant)), 404, "a", stored=False)
+
+
 def test_dependency_can_write_in_its_block_after_an_unstored_response(database):
     def audited():
         with Session(engine) as session, session.begin():

@@ -108,6 +108,13 @@ def test_audit_row_with_atomic_requests_is_no_write_of_the_view(adapter, databas
         assert (send(key).status_code, rows(database)) == (403, ["log"])
 
 
+@only(["ninja"])
+def test_callback_with_atomic_requests_is_no_work_of_the_view(adapter, monkeypatch):
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    send = adapter(forbidding_at_once, lambda writer: writer.notify("log") or 403, required=True)
+    assert (send(new_key()).status_code, events) == (403, ["log"])
+
+
 def committing_then_forbidding(session):
     add(session)
     session.commit()

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterCommit, configureOperation, InProgressError, once } from 'pg-idempotency';
+import { afterCommit, configureOperation, InProgressError, once, ResponseNotStoredError } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/fetch';
 import { httpError, inTransaction } from '../comparison/queries.js';
 import { insert, items, select } from '../support/database.js';
@@ -104,6 +104,47 @@ for (const [name, options, end] of [
     assert.deepEqual(await rows(), ['count']);
   });
 }
+
+for (const [name, fail] of Object.entries({
+  'a transient status': () => httpError(429),
+  "the package's own 409": () => new InProgressError('busy'),
+  'a 4xx that becomes 502': () => Object.assign(httpError(404), { mappedStatus: 502 }),
+})) {
+  test(`a write that follows ${name} is rejected, because the retry would repeat it`, async () => {
+    const received = gate();
+    let late;
+    const handler = ({ write }) => ((late = received.then(() => write('order'))), Promise.reject(fail()));
+    const { send, rows } = await route('express', handler, { pool: wrapper, operation: 'busy:v1' });
+    await send({ key });
+    received.open();
+    await assert.rejects(late, ResponseNotStoredError);
+    assert.deepEqual(await rows(), []);
+  });
+}
+
+test('a row lock and a write that finds no row need no option on a plain pool', async () => {
+  async function handler({ db, respond }) {
+    await db.query('SELECT FROM orders WHERE customer = $1 FOR UPDATE', [customer]);
+    await db.query('DELETE FROM orders WHERE (false)');
+    respond(409);
+  }
+  const { send, customer } = await route('express', handler);
+  await pool.query(insert(customer, 'locked'));
+  assert.equal((await send({ key })).status, 409);
+});
+
+test('without a key, a transient status keeps a write with rollbackClientErrors: false', async () => {
+  const handler = ({ write }) => write('count').then(() => Promise.reject(httpError(429)));
+  const onError = () => wrapper.query("SELECT place('nobody', 'audit')");
+  const { send, rows } = await route(
+    'express',
+    handler,
+    { rollbackClientErrors: false, operation: 'busy:v1' },
+    { onError },
+  );
+  assert.equal((await send()).status, 429);
+  assert.deepEqual(await rows(), ['count']);
+});
 
 for (const [ending, end] of Object.entries(ENDINGS)) {
   test(`a callback runs once after a ${ending} 4xx without writes, as it does without a key`, async () => {

@@ -48,7 +48,7 @@ export function withCursors(query: (...args: unknown[]) => unknown, submit: (cur
 /** Runs `work` after the transaction has committed. Rejects if it rolls back. */
 export async function whenCommitted<T>(transaction: SharedTransaction, work: () => Promise<T>): Promise<T> {
   // After a rollback the key is free, so a retry would repeat any work that committed now.
-  return (await transaction.ended) || transaction.allowsLateQueries ? work() : transaction.rejectQuery();
+  return (await transaction.ended) || (await transaction.allowsLateQuery?.()) ? work() : transaction.rejectQuery();
 }
 
 /** Adds the callback form of `query`. Unlike the driver's, it preserves the caller's asynchronous context. */
