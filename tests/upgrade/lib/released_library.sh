@@ -2,7 +2,7 @@
 # released_library RELEASE: builds the library from the release's commit, once per server, and prints its path,
 # or why it cannot be built. It reuses the current build's dependencies, so only one crate is compiled.
 released_library() {
-    local folder=$TARGET/released/$1 name=released_${1//./_} commit library
+    local folder=$TARGET/released/$1 name=released_${1//./_} commit library script
     if [ "$MAJOR" -ge 19 ] && [[ $1 = 0.[1-4].* ]]; then say "it does not support PostgreSQL $MAJOR" && return; fi
     commit=$(cat "$ROOT/tests/upgrade/$1/commit")
     library=$folder/$("$PG_CONFIG" --version --configure --pkglibdir | cksum | cut -d' ' -f1).so
@@ -17,10 +17,13 @@ released_library() {
         mkdir -p "$folder/source"
         released_git archive "$commit" | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
-        # Releases before 0.14.0 call their build script link.rs, and those before 0.9.0 have none.
-        if [ -e "$folder/source/scripts/link.rs" ]; then cp "$folder/source/scripts/"{link,build}.rs; fi
-        [ -e "$folder/source/scripts/build.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
-        # A distinct name keeps Cargo from confusing it with the current library or another release's.
+        # Distinct names keep Cargo from confusing the library and its build script with those of another release.
+        # Releases before 0.14.0 call that script link.rs, and those before 0.9.0 have none.
+        for script in "$folder/source/scripts/"{link,build}.rs; do
+            [ ! -e "$script" ] || cp "$script" "$folder/source/scripts/$name.rs"
+        done
+        sed -i "/^build = /s/build\.rs/$name.rs/" "$folder/source/Cargo.toml"
+        [ -e "$folder/source/scripts/$name.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
         logged "released-$1-$MAJOR" in_root "$PGRX_CARGO" rustc --lib --crate-type cdylib --locked \
