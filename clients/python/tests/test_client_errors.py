@@ -9,7 +9,8 @@ import pytest
 from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
-from django.db import IntegrityError
+from django.db import IntegrityError, transaction
+from rest_framework.views import APIView
 from rules_support import fastapi_app, flask_app, send_to
 from sqlalchemy import exc, text
 from sqlalchemy.orm import Session
@@ -118,6 +119,26 @@ def test_decorator_keeps_its_setting_after_an_unstored_response_with_atomic_requ
     monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
     database.execute("DELETE FROM entry")
     assert (django_support.sender(as_tenant)(new_key()).status_code, rows(database)) == (status, ["a"])
+
+
+def test_view_can_write_after_a_decorator_has_released_its_savepoint_with_atomic_requests(database, monkeypatch):
+    class View(APIView):
+        protected = staticmethod(django_view(lambda _: 404, None))
+
+        def post(self, request):
+            savepoint = transaction.savepoint()
+            response = self.protected(request)
+            transaction.savepoint_commit(savepoint)
+            return response
+
+        def dispatch(self, request):
+            response = super().dispatch(request)
+            Writer(None).commit(WRITE)
+            return response
+
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    database.execute("DELETE FROM entry")
+    assert (django_support.sender(View.as_view())(new_key()).status_code, rows(database)) == (404, ["a"])
 
 
 def test_dependency_keeps_its_setting_after_an_unstored_response(database):

@@ -114,13 +114,37 @@ for (const [name, fail] of Object.entries({
     const received = gate();
     let late;
     const handler = ({ write }) => ((late = received.then(() => write('order'))), Promise.reject(fail()));
-    const { send, rows } = await route('express', handler, { pool: wrapper, operation: 'busy:v1' });
+    const { send, rows } = await route('express', handler, { pool: wrapper, operation: 'busy:v1', onOutcome: ignore });
     await send({ key });
+    await sleep(20); // The response's close event reports the status again.
     received.open();
     await assert.rejects(late, ResponseNotStoredError);
     assert.deepEqual(await rows(), []);
   });
 }
+
+test('a write that follows a 4xx that becomes a redirect stays', async () => {
+  const received = gate();
+  let late;
+  const error = Object.assign(httpError(401), { mappedStatus: 302 });
+  const handler = ({ write }) => ((late = received.then(() => write('count'))), Promise.reject(error));
+  const { send, rows } = await route('express', handler, { pool: wrapper });
+  assert.equal((await send({ key })).status, 302);
+  received.open();
+  await late;
+  assert.deepEqual(await rows(), ['count']);
+});
+
+test("a 4xx keeps a trigger's write for a statement that reports no rows", async () => {
+  await pool.query(`CREATE TABLE routed (customer text);
+    CREATE FUNCTION reroute() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM place(NEW.customer, 'count'); RETURN NULL; END $$;
+    CREATE TRIGGER reroute BEFORE INSERT ON routed FOR EACH ROW EXECUTE FUNCTION reroute()`);
+  const handler = ({ db, customer, respond }) =>
+    db.query('INSERT INTO routed SELECT $1', [customer]).then(() => void respond(403));
+  const { send, rows } = await route('express', handler, { pool: wrapper });
+  assert.equal((await send({ key })).status, 403);
+  assert.deepEqual(await rows(), ['count']);
+});
 
 test('a row lock and a write that finds no row need no option on a plain pool', async () => {
   async function handler({ db, respond }) {
