@@ -110,6 +110,7 @@ async def round_trips(reader: asyncio.StreamReader) -> AsyncIterator[tuple[str, 
 
 
 def name_of(sql: bytes) -> str:
-    """Returns the last function that the statement calls, or else its command."""
-    match = re.search(rb'(?s).*"idempotency"\.(\w+)\(', sql) or re.match(rb"(?:/\*.*?\*/)?\s*(\w*)", sql)
+    """Returns the function that the statement calls, preferably in FROM, or else its command."""
+    call = re.search(rb'FROM "idempotency"\.(\w+)\(', sql) or re.search(rb'"idempotency"\.(\w+)\(', sql)
+    match = call or re.match(rb"(?:/\*.*?\*/)?\s*(\w*)", sql)
     return match[1].decode().lower()
