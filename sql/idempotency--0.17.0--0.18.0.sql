@@ -138,6 +138,10 @@ DROP FUNCTION @extschema@.idempotency_visible_since(xid);
 COMMENT ON TABLE @extschema@.operation_contract IS
     'Contracts of operations, written by configure_operation() and drop_operation(); NULL means the default';
 
+COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
+    'Internal: planner support function that rejects a statement that can lose a message, and keeps Citus from '
+    'delegating a call that depends on its transaction or session';
+
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: earlier form of idempotency_call_counts(), which dumps may still grant';
 

@@ -36,7 +36,7 @@ CREATE FUNCTION @extschema@.idempotency_plan_call(request internal) RETURNS inte
 LANGUAGE c STABLE STRICT PARALLEL UNSAFE
 AS 'MODULE_PATHNAME', 'idempotency_plan_call_0_3';
 COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
-    'Internal: planner support function that warns about a statement that can lose a message, and keeps Citus from '
+    'Internal: planner support function that rejects a statement that can lose a message, and keeps Citus from '
     'delegating a call that depends on its transaction or session';
 
 CREATE FUNCTION @extschema@.accept_message(

@@ -1,12 +1,13 @@
 //! `accept_message` and `accept_messages`: record a message for a subscriber, and report whether it is new.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{self, CheckedMessage, MessageBatch};
 use crate::message::decide::{decide_many, DecidedBatch, MessageDecision};
 use crate::once::{arguments, count, once, Effect, KeyedCall, OnceResult};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
+use crate::pg::reevaluation;
 use crate::record::{RecordResult, RecordState};
 use crate::store::{Deadline, Store};
 use crate::value::{Json, List, Text, Value};
@@ -18,7 +19,8 @@ sql_functions! {
     idempotency_accept_messages_0_1(Text, Texts, Jsons, Interval) = accept_messages;
 }
 
-/// Records the message for the subscriber. Returns true if it is new, and false if it is a duplicate.
+/// Records the message for the subscriber. Returns true if it is new, and false if it is a duplicate. Fails with
+/// 55000 if the calling statement evaluates the call again.
 fn accept_message<'a>(
     call: &FunctionCall<'a>,
     subscriber: Option<Text<'a>>,
@@ -35,7 +37,13 @@ fn accept_message<'a>(
         deadline: arguments::deadline_for(&inbox.contract, wait_timeout)?,
     };
     let result = once(&inbox.store, &keyed_call, &AcceptEffect)?;
-    Ok(call.value(Value::Bool(matches!(result, OnceResult::Performed { .. }))))
+    let is_new = matches!(result, OnceResult::Performed { .. });
+    if is_new {
+        reevaluation::note_accepted(call);
+    } else if reevaluation::repeats_accepted(call, 2) {
+        return Err(Error::lossy_statement("accept_message"));
+    }
+    Ok(call.value(Value::Bool(is_new)))
 }
 
 /// Records a batch of messages, and returns one row per delivery: its ordinality, its ID and the decision.

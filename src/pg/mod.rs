@@ -27,6 +27,7 @@ pub mod numeric;
 pub mod planner;
 pub mod probe;
 pub mod random;
+pub mod reevaluation;
 pub mod roles;
 pub mod setting;
 pub mod shmem;

@@ -62,8 +62,8 @@ update_and_sync live
 check 'the update succeeds under load' "$CURRENT" "$(version_in live)"
 check_session 'the old session works after the extension update' replayed=t
 check_messages 'after the update'
-check_match 'a new session is warned about a statement that can lose a message' 'can lose a message' \
-    "$(sql -c "EXPLAIN DELETE FROM failed WHERE accept_message('live', code)" 2>&1 | matching WARNING)"
+check_match 'a new session rejects a statement that could lose a message' 'could lose a message' \
+    "$(fails sql -c "EXPLAIN SELECT FROM failed WHERE accept_message('live', code) OFFSET 1" 2>&1 | matching ERROR)"
 wait_for_100_calls
 
 kill $long_lived $reconnecting

@@ -14,8 +14,19 @@ RETURN CASE WHEN comparison IS NULL THEN CASE WHEN stored IS DISTINCT FROM messa
             WHEN comparison = '{"version": 1, "nothing": true}' THEN 'duplicate'
             ELSE @extschema@.idempotency_error('unsupported_record') END;
 
+-- Whether the statement that has called accept_message() can see the message's record, which it cannot if it has
+-- written that record itself. The function is declared IMMUTABLE to get that statement's snapshot; see sql/README.md.
+CREATE FUNCTION @extschema@.idempotency_caller_sees_message(subscriber text, message_id text) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM accepted_message AS a WHERE a.subscriber = $1 AND a.message_id = $2);
+END $$;
+
 -- Returns true for the first delivery of a message, which the caller then applies, and false for a redelivery. Raises
 -- an error if the message differs from the stored one, or if its ID is abandoned or gone.
+--
+-- It also raises an error if the calling statement itself has accepted the message, because the recheck of a row would
+-- then skip the work. A second row with the same ID looks the same, and so fails too, as in ON CONFLICT DO UPDATE.
 CREATE FUNCTION @extschema@.accept_message(
     subscriber text, message_id text, message jsonb DEFAULT NULL, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
@@ -24,6 +35,8 @@ LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 DECLARE
     stored pg_catalog.jsonb;
     comparison pg_catalog.jsonb;
+    -- The record's xmin, if it is new enough for this transaction to have written it.
+    writer pg_catalog.xid;
     verdict pg_catalog.text;
     configured interval;
     max_bytes integer;
@@ -35,11 +48,17 @@ BEGIN
                 idempotency_bound(wait_timeout, NULL);
     END IF;
     FOR round IN 1..100 LOOP
-        SELECT a.message, a.comparison INTO stored, comparison FROM accepted_message AS a
+        SELECT a.message, a.comparison, CASE WHEN a.accepted_at >= now() THEN a.xmin END INTO stored, comparison, writer
+          FROM accepted_message AS a
          WHERE a.subscriber = subscriber AND a.message_id = message_id;
         IF FOUND THEN
             verdict := idempotency_redelivery(stored, comparison, message);
             IF verdict = 'duplicate' THEN
+                IF writer IS NOT NULL AND idempotency_is_own(writer, now()) THEN
+                    IF NOT idempotency_caller_sees_message(subscriber, message_id) THEN
+                        PERFORM idempotency_error('lossy_statement', 'accept_message');
+                    END IF;
+                END IF;
                 RETURN false;
             END IF;
             PERFORM idempotency_key_error(subscriber, 'accept:v1', message_id, verdict,

@@ -54,13 +54,22 @@ BEGIN
     RETURN idempotency_position(subscriber, stream);
 END $$;
 
+-- Like idempotency_caller_sees_message(), for a position in a stream.
+CREATE FUNCTION @extschema@.idempotency_caller_sees_position(subscriber text, stream text, "position" int8) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM accepted_position AS p WHERE p.subscriber = $1 AND p.stream = $2 AND p.position >= $3);
+END $$;
+
 -- Returns true and advances the stream if position is beyond its last accepted one, and false for a redelivery. The
 -- stream is read first, so that a redelivery writes and locks nothing. If a concurrent call reaches the position before
--- the write, the next round reads the stream again.
+-- the write, the next round reads the stream again. Like accept_message(), it fails if the calling statement itself has
+-- accepted the position.
 CREATE FUNCTION @extschema@.accept_position(
     subscriber text, stream text, "position" int8, wait_timeout interval DEFAULT NULL
 ) RETURNS bool
 LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
+#variable_conflict use_variable
 DECLARE
     configured interval;
 BEGIN
@@ -71,6 +80,14 @@ BEGIN
     END IF;
     FOR round IN 1..100 LOOP
         IF position <= idempotency_position(subscriber, stream) THEN
+            IF pg_current_xact_id_if_assigned() IS NOT NULL THEN
+                IF NOT idempotency_caller_sees_position(subscriber, stream, position) THEN
+                    -- Otherwise, a concurrent transaction has accepted the position since the statement began.
+                    PERFORM idempotency_error('lossy_statement', 'accept_position') FROM accepted_position AS p
+                      WHERE p.subscriber = subscriber AND p.stream = stream
+                        AND idempotency_is_own(p.xmin, p.accepted_at);
+                END IF;
+            END IF;
             RETURN false;
         END IF;
         SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';

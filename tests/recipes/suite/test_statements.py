@@ -1,4 +1,4 @@
-"""The rule of "Where to call" in docs/messages.md: its forms apply every message, and the other forms can lose one.
+"""The rule of "Where to call" in docs/messages.md: its forms apply every message, and other forms fail or lose one.
 
 Each posting is worth a power of ten, so a digit of the wallets' total tells how often that posting was applied. In a
 contended delivery, another transaction has changed every row, and commits as soon as the delivery waits for it.
@@ -49,6 +49,11 @@ OTHER_FORMS = {
         ALL,
     ),
     "limit and lock in the earlier query": (TABLE.replace("FOR KEY SHARE OF wallet", "LIMIT 5 FOR UPDATE OF p"), ALL),
+    "outer join that keeps every row": (
+        f"""INSERT INTO wallet SELECT 10 + p.cents, p.cents FROM posting AS p LEFT JOIN wallet USING (wallet_id)
+             WHERE event_id <> 'p-2' AND {ACCEPT_ROW}""",
+        ALL - 10,
+    ),
     "run_once in FROM": (TABLE.replace(f"WHERE {ACCEPT_ROW}", f", {RUN_ROW} WHERE NOT replayed"), ALL),
     "accept_messages in FROM": (
         f"""WITH fresh AS MATERIALIZED (
@@ -75,23 +80,22 @@ JOIN_METHODS = {
     "merge": "SET enable_nestloop = off; SET enable_hashjoin = off;",
 }
 
-# Statements that lose a message only if they wait for a row, and whether the extension warns about them.
+# Statements that would lose a message only if they wait for a row.
 RECHECKED = {
-    "condition of UPDATE": (f"{CREDIT} WHERE wallet_id = 1 AND {ACCEPT_ONE}", True),
-    "SET": (f"UPDATE wallet SET cents = cents + 100 * {ACCEPT_ONE}::int WHERE wallet_id = 1", True),
-    "locking clause in the same query": (
-        f"""WITH fresh AS MATERIALIZED (SELECT FROM posting WHERE event_id = 'p-1' AND {ACCEPT_ROW} FOR UPDATE)
-            {CREDIT} FROM fresh WHERE wallet_id = 1""",
-        True,
-    ),
-    "subquery in FROM": (f"{CREDIT} FROM (SELECT 1 AS id WHERE {ACCEPT_ONE}) AS s WHERE wallet_id = id", True),
-    "subquery in WHERE": (
-        f"{CREDIT} WHERE wallet_id = 1 AND (SELECT idempotency.accept_message('posting', 'p-' || wallet_id))",
-        False,
-    ),
-    "wrapper": (f"{CREDIT} WHERE wallet_id = 1 AND is_new('p-1')", False),
+    "condition of UPDATE": f"{CREDIT} WHERE wallet_id = 1 AND {ACCEPT_ONE}",
+    "position": f"{CREDIT} WHERE wallet_id = 1 AND idempotency.accept_position('posting', 'log', 1)",
+    "SET": f"UPDATE wallet SET cents = cents + 100 * {ACCEPT_ONE}::int WHERE wallet_id = 1",
+    "locking clause in the same query": f"""
+        WITH fresh AS MATERIALIZED (SELECT FROM posting WHERE event_id = 'p-1' AND {ACCEPT_ROW} FOR UPDATE)
+        {CREDIT} FROM fresh WHERE wallet_id = 1""",
+    "subquery in FROM": f"{CREDIT} FROM (SELECT 1 AS id WHERE {ACCEPT_ONE}) AS s WHERE wallet_id = id",
+    "subquery in WHERE": f"""
+        {CREDIT} WHERE wallet_id = 1 AND (SELECT idempotency.accept_message('posting', 'p-' || wallet_id))""",
+    "action of MERGE": f"""MERGE INTO wallet USING (VALUES (1)) AS s (id) ON wallet_id = id
+        WHEN MATCHED AND {ACCEPT_ONE} THEN UPDATE SET cents = cents + 100""",
+    "wrapper": f"{CREDIT} WHERE wallet_id = 1 AND is_new('p-1')",
 }
-# Statements that lose a message without contention. They put each posting that they apply into a new wallet.
+# Statements that would lose a message without contention. They put each posting that they apply into a new wallet.
 BOOK = "INSERT INTO wallet SELECT 10 + cents, cents FROM"
 DISCARDING = {
     "limit in the same query": f"{BOOK} posting WHERE {ACCEPT_ROW} ORDER BY event_id LIMIT 2",
@@ -112,6 +116,15 @@ DISCARDING = {
             {BOOK} (SELECT item.*) AS p; EXIT;
         END LOOP; END $$""",
 }
+# The statements that an edition cannot tell from a correct one. It rejects all others.
+UNDETECTED = {
+    "wrapper",
+    "filter after the call",
+    "several messages for one row",
+    "no row to update",
+    "query of a loop that ends early",
+}
+UNDETECTED_IN_SQL = UNDETECTED | {"limit in the same query", "join in the same query"}
 
 
 @pytest.fixture(autouse=True)
@@ -125,33 +138,20 @@ def total(database):
 
 
 def deliver(database, statement, contended):
-    """Runs the statement in a new session, and returns the warnings."""
-    warnings = []
-
-    def send(connection):
-        connection.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
-        connection.execute(statement)
-
+    """Runs the statement in a new session."""
     if contended:
         touch = "UPDATE wallet SET cents = cents; UPDATE posting SET cents = cents"
-        overlap(database, lambda other: other.execute(touch), send).result()
+        overlap(database, lambda other: other.execute(touch), lambda one: one.execute(statement)).result()
     else:
         with connect() as connection:
-            send(connection)
-    return warnings
+            connection.execute(statement)
 
 
 def assert_applied_once(database, statement, expected, contended=True):
-    assert deliver(database, statement, contended) == []
+    deliver(database, statement, contended)
     assert total(database) == expected
     database.execute(statement)
     assert total(database) == expected
-
-
-def assert_lost(database):
-    """Even a correct redelivery of every posting does not complete the total."""
-    database.execute(TABLE)
-    assert total(database) < ALL
 
 
 @pytest.mark.parametrize("contended", [False, True], ids=["alone", "contended"])
@@ -196,23 +196,34 @@ def test_wallet_that_is_deleted_concurrently_leaves_its_posting_for_later(databa
     assert total(database) == ALL
 
 
-@pytest.mark.parametrize("form", RECHECKED)
-def test_rechecked_call_loses_its_message(database, edition, form):
-    statement, is_detected = RECHECKED[form]
-    warnings = deliver(database, statement, contended=True)
-    assert len(warnings) == (is_detected and edition == "extension")
-    assert_lost(database)
+@pytest.mark.parametrize("form", RECHECKED | DISCARDING)
+def test_lossy_form_is_rejected_if_it_can_be_detected(database, edition, form):
+    statement = (RECHECKED | DISCARDING)[form]
+    # The SQL edition would reject a statement for its repeated ID alone.
+    database.execute("DELETE FROM posting WHERE ctid = (SELECT max(ctid) FROM posting WHERE event_id = 'p-2')")
+    if form in (UNDETECTED if edition == "extension" else UNDETECTED_IN_SQL):
+        deliver(database, statement, contended=form in RECHECKED)
+        database.execute(TABLE)
+        assert total(database) < ALL
+    else:
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="could lose a message"):
+            deliver(database, statement, contended=form in RECHECKED)
+        assert_applied_once(database, TABLE, ALL, contended=False)
 
 
-@pytest.mark.parametrize("form", DISCARDING)
-def test_discarded_row_loses_its_message(database, form):
-    deliver(database, DISCARDING[form], contended=False)
-    assert_lost(database)
+@pytest.mark.parametrize("call", ["accept_message('posting', 'p-1')", "accept_position('posting', 'log', 1)"])
+def test_message_that_another_transaction_accepts_meanwhile_is_a_duplicate(database, call):
+    statement = f"{CREDIT} WHERE wallet_id = 1 AND idempotency.{call}"
+    after_a_write = f"INSERT INTO wallet VALUES (4, 0); {statement}"
+    overlap(database, lambda one: one.execute(statement), lambda other: other.execute(after_a_write)).result()
+    assert total(database) == ONLY_THE_FIRST
 
 
 def test_lost_message_is_found_and_reset(database):
     find = Recipe("messages.md", "Find lost messages").define(database).find("NOT EXISTS")
-    book = """WITH fresh AS MATERIALIZED (SELECT * FROM posting WHERE idempotency.accept_message('booking', event_id))
+    book = """WITH fresh AS MATERIALIZED (
+                  SELECT * FROM (SELECT DISTINCT * FROM posting) AS p
+                   WHERE idempotency.accept_message('booking', event_id))
               INSERT INTO booking SELECT event_id, cents FROM fresh"""
     database.execute(f"{book} WHERE wallet_id < 3")
     assert [row.message_id for row in database.execute(find)] == ["p-4"]

@@ -9,13 +9,19 @@ SELECT accept_message('billing', 'orders-3-918273', '{"type": "refund"}');
 SELECT accept_message(subscriber => 'billing', message_id => 'orders-3-918273', message => '{ "type":"refund" }', wait_timeout => '1 s');
 SELECT subscriber, message_id, message, comparison, accepted_at <= clock_timestamp() AS accepted_before_now FROM accepted_message;
 -- The message is optional. JSON null counts as a message.
-SELECT accept_message('billing', 'bare'), accept_message('billing', 'bare'), accept_message('billing', 'bare', NULL);
-SELECT accept_message('billing', 'null', 'null'), accept_message('billing', 'null', 'null');
+SELECT accept_message('billing', 'bare');
+SELECT accept_message('billing', 'bare');
+SELECT accept_message('billing', 'bare', NULL);
+SELECT accept_message('billing', 'null', 'null');
+SELECT accept_message('billing', 'null', 'null');
 -- Each subscriber accepts an ID independently, and IDs are compared byte for byte.
-SELECT accept_message('audit', 'orders-3-918273', '{"type": "fee"}'), accept_message('audit', 'orders-3-918273', '{"type": "fee"}');
-SELECT id, accept_message('spellings', id) AS first, accept_message('spellings', id) AS again
+SELECT accept_message('audit', 'orders-3-918273', '{"type": "fee"}');
+SELECT accept_message('audit', 'orders-3-918273', '{"type": "fee"}');
+CREATE VIEW spelling AS SELECT id
   FROM unnest(ARRAY['a', 'A', ' a', 'a ', 'ä', E'a\u0308', E'a\nb', '''";--', '123e4567-e89b-12d3-a456-426614174000',
                     '123E4567-E89B-12D3-A456-426614174000', repeat('é', 127)]) WITH ORDINALITY AS v (id, n) ORDER BY n;
+SELECT id, accept_message('spellings', id) AS first FROM spelling;
+SELECT bool_or(accept_message('spellings', id)) AS again FROM spelling;
 
 -- Reusing an ID with a different, added or missing message is a mismatch.
 SELECT n, a.result, a.code, a.reason, a.message, substring(a.detail FROM 'Differing paths: .*') AS paths FROM (VALUES
@@ -60,7 +66,8 @@ COMMIT;
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT accept_message('billing', 'bare');
 SELECT pg_current_xact_id_if_assigned();
-SELECT accept_message('billing', 'serializable'), accept_message('billing', 'serializable');
+SELECT accept_message('billing', 'serializable');
+SELECT accept_message('billing', 'serializable');
 COMMIT;
 
 -- find_request() finds a message under accept:v1, with the subscriber as the scope and the ID as the key.
@@ -122,6 +129,7 @@ DROP ROLE idempotency_test_consumer;
 CREATE TABLE seen (message_id text);
 CREATE FUNCTION t.see() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO seen VALUES (NEW.message_id); RETURN NEW; END $$;
 CREATE TRIGGER see AFTER INSERT ON accepted_message FOR EACH ROW EXECUTE FUNCTION t.see();
-SELECT accept_message('billing', 'with a trigger'), accept_message('billing', 'with a trigger');
+SELECT accept_message('billing', 'with a trigger');
+SELECT accept_message('billing', 'with a trigger');
 TABLE seen;
 DROP TRIGGER see ON accepted_message;

@@ -3,8 +3,10 @@
 \pset null '(null)'
 
 SELECT find_position('billing', 'orders/3');
-SELECT accept_position('billing', 'orders/3', 0), accept_position('billing', 'orders/3', 0);
-SELECT n, accept_position('billing', 'orders/3', n) FROM unnest('{1,2,2,1,5,4,9223372036854775807,7}'::bigint[]) WITH ORDINALITY AS v (n, o) ORDER BY o;
+SELECT accept_position('billing', 'orders/3', 0);
+SELECT accept_position('billing', 'orders/3', 0);
+SELECT n, (t.attempt(format($$SELECT accept_position('billing', 'orders/3', %s)$$, n))).result AS is_new
+  FROM unnest('{1,2,2,1,5,4,9223372036854775807,7}'::bigint[]) WITH ORDINALITY AS v (n, o) ORDER BY o;
 SELECT find_position('billing', 'orders/3');
 -- "position" is a SQL keyword, so it must be quoted as an argument name.
 SELECT accept_position(subscriber => 'billing', stream => 'orders/4', "position" => 7, wait_timeout => '1 s');
@@ -35,7 +37,8 @@ SELECT pg_current_xact_id_if_assigned();
 COMMIT;
 SELECT count(*) FROM (SELECT ctid, xmin::text, xmax::text FROM accepted_position EXCEPT TABLE before) AS changed;
 BEGIN ISOLATION LEVEL SERIALIZABLE;
-SELECT accept_position('billing', 'orders/4', 8), accept_position('billing', 'orders/4', 8);
+SELECT accept_position('billing', 'orders/4', 8);
+SELECT accept_position('billing', 'orders/4', 8);
 ROLLBACK;
 
 -- As the condition of an INSERT, it skips the positions that an earlier poll has applied.
