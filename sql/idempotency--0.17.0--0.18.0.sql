@@ -33,6 +33,7 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
+        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
     ];
 BEGIN
@@ -135,8 +136,57 @@ DROP FUNCTION @extschema@.idempotency_comparable_settings(@extschema@.operation_
 DROP FUNCTION @extschema@.idempotency_argument_settings();
 DROP FUNCTION @extschema@.idempotency_visible_since(xid);
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_limit(name text) RETURNS int4
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT CASE name
+        WHEN 'stored_lease_days' THEN 30
+        WHEN 'max_name_bytes' THEN 255
+        WHEN 'max_key_bytes' THEN 1024
+        WHEN 'max_body_bytes' THEN 209715200
+        WHEN 'max_body_levels' THEN 5000
+        WHEN 'max_default_values_bytes' THEN 1048576
+        WHEN 'max_default_values_levels' THEN 64
+        WHEN 'max_lease_days' THEN 30
+        WHEN 'default_lease_seconds' THEN 60
+        WHEN 'default_repeatable_hours' THEN 23
+        WHEN 'default_key_bytes' THEN 255
+        WHEN 'default_body_bytes' THEN 16777216
+        WHEN 'max_batch' THEN 10000
+        WHEN 'max_claimed' THEN 10000
+        WHEN 'max_note_bytes' THEN 8192
+        WHEN 'min_refusal_bytes' THEN 8192
+        WHEN 'max_refusal_bytes' THEN 16777216
+        WHEN 'max_differences' THEN 8
+        WHEN 'max_path_bytes' THEN 120
+        WHEN 'max_shown_characters' THEN 100
+        -- The cast raises an error for an unknown name. NULL would disable the caller's check.
+        ELSE name::int4
+    END;
+END;
+
 COMMENT ON TABLE @extschema@.operation_contract IS
     'Contracts of operations, written by configure_operation() and drop_operation(); NULL means the default';
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
+    SELECT o.operation, o.built_in, o.defined,
+           e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,
+           e.transient_statuses, e.key_required, e.max_key_bytes, e.max_request_bytes, e.max_response_bytes, e.lease,
+           e.repeatable, e.ignored_paths, e.default_values, e.keep_request, e.redacted_request_paths, e.keep_response,
+           e.redacted_response_paths,
+           -- This repeats default_repeatable_hours, because a reader of the view may not call idempotency_limit().
+           COALESCE(e.repeatable_for,
+                    CASE WHEN e.repeatable AND e.reconcile THEN '23 hours'::interval END) AS repeatable_for,
+           e.wait_timeout, e.reconcile
+      FROM (SELECT COALESCE(c.operation, b.operation) AS operation,
+                   b.operation IS NOT NULL AS built_in,
+                   c.operation IS NOT NULL AS defined,
+                   @extschema@.idempotency_contract_settings(c) AS given
+              FROM (SELECT n COLLATE "C" FROM @extschema@.idempotency_built_in_operations() AS n) AS b (operation)
+              FULL JOIN @extschema@.operation_contract AS c ON c.operation = b.operation) AS o
+     CROSS JOIN LATERAL jsonb_populate_record(NULL::@extschema@.operation_contract,
+               @extschema@.idempotency_contract_defaults() || o.given) AS e;
 
 COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
     'Internal: planner support function that rejects a statement that can lose a message, and keeps Citus from '
@@ -147,12 +197,19 @@ COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
+-- On a Citus cluster, replaced views must read the shards as the table owner again.
+SELECT @extschema@.idempotency_distribute_views()
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
+
 -- The owner may have altered or replaced a released table, so missing objects are skipped.
 DO $do$
 DECLARE
     command text;
 BEGIN
     FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.operation_contract.repeatable_for IS
+    'How long an attempt is repeatable after its provider key was first issued; NULL means 23 hours, or '
+    'indefinitely if reconcile is false'$command$,
         $command$COMMENT ON COLUMN @extschema@.idempotency_late_transaction.ignores_range IS
     'True if a purge has merged periods into this row; its range of IDs is then ignored'$command$
     ]::text[] LOOP

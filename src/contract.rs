@@ -1,7 +1,10 @@
 //! The contract of an operation: its built-in default settings, overridden by its row in `operation_contract`.
 
 use crate::json::{self, Comparison, Paths, StorageMode};
-use crate::limits::{DEFAULT_BODY_BYTES, DEFAULT_KEY_BYTES, DEFAULT_LEASE_SECONDS, MAX_LEASE_DAYS};
+use crate::limits::{
+    DEFAULT_BODY_BYTES, DEFAULT_KEY_BYTES, DEFAULT_LEASE_SECONDS, DEFAULT_REPEATABLE_HOURS,
+    MAX_LEASE_DAYS,
+};
 use crate::pg::jsonb::{Node, OwnedJson};
 use serde::de::value::Error;
 use serde::{Deserialize, Serialize};
@@ -40,7 +43,7 @@ pub struct Contract {
     pub keep_response: StorageMode,
     pub redacted_response_paths: Paths,
     /// How long after the provider key was issued the request can safely be sent to the provider again. `None`
-    /// means no limit.
+    /// selects the default; see [`Contract::repeat_limit`].
     #[serde(with = "microseconds")]
     pub repeatable_for: Option<i64>,
     /// How long to wait for the transaction that holds a key; never negative. `None` means that
@@ -49,6 +52,15 @@ pub struct Contract {
     pub wait_timeout: Option<i64>,
     /// Whether an unfinished attempt waits for a verdict. Otherwise it expires like a finished record.
     pub reconcile: bool,
+}
+
+impl Contract {
+    /// How long an attempt stays repeatable, in microseconds, or `None` for no limit. An operation that is never
+    /// reconciled has no default period, because nobody would resolve its unknown attempts.
+    pub fn repeat_limit(&self) -> Option<i64> {
+        let default = DEFAULT_REPEATABLE_HOURS * 3600 * 1_000_000;
+        self.repeatable_for.or(self.reconcile.then_some(default))
+    }
 }
 
 impl Default for Contract {

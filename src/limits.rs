@@ -34,6 +34,9 @@ pub const MAX_LEASE_DAYS: i64 = 30;
 /// The lease of an attempt, unless the call or the contract sets another.
 pub const DEFAULT_LEASE_SECONDS: i64 = 60;
 
+/// How long an attempt stays repeatable, unless the contract says otherwise. Stripe keeps a key for 24 hours.
+pub const DEFAULT_REPEATABLE_HOURS: i64 = 23;
+
 /// The length of a request key, unless the contract sets another limit.
 pub const DEFAULT_KEY_BYTES: usize = 255;
 

@@ -15,6 +15,7 @@ BEGIN ATOMIC
         WHEN 'max_default_values_levels' THEN 64
         WHEN 'max_lease_days' THEN 30
         WHEN 'default_lease_seconds' THEN 60
+        WHEN 'default_repeatable_hours' THEN 23
         WHEN 'default_key_bytes' THEN 255
         WHEN 'default_body_bytes' THEN 16777216
         WHEN 'max_batch' THEN 10000

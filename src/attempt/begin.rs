@@ -192,7 +192,7 @@ impl<'a> AttemptStore<'_, 'a> {
         // `repeatable` declares that the provider recognizes a provider key until the key's age is `repeatable_for`.
         let is_repeatable = |key_issued_at: i64| {
             let age = now.saturating_sub(key_issued_at);
-            contract.repeatable && contract.repeatable_for.is_none_or(|limit| age < limit)
+            contract.repeatable && contract.repeat_limit().is_none_or(|limit| age < limit)
         };
         let (state, created_at) = (AttemptState::from_record(found), found.record.created_at);
         // Even if the request is not repeatable, or is older than `repeatable_for`, the history can allow a takeover:

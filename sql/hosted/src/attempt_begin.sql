@@ -26,7 +26,7 @@ END $$;
 
 -- Whether another run may start for a pending attempt that was released or whose lease has expired. It may if no
 -- earlier run can have called the provider. Otherwise the contract must declare the operation repeatable, and its
--- period repeatable_for, if any, must not have passed.
+-- period repeatable_for must not have passed.
 CREATE FUNCTION @extschema@.idempotency_may_repeat(
     r @extschema@.idempotency_record, contract @extschema@.operation_contract
 ) RETURNS bool
@@ -41,8 +41,11 @@ BEGIN
         -- outside these functions, so another run is not known to be safe.
         RETURN false;
     END IF;
-    -- The provider may have acted. If repeatable_for is set, the provider recognizes a provider key only for that
-    -- period, so the current key must have been issued within it.
+    -- The provider may have acted. It recognizes a provider key only for the period repeatable_for, so the current key
+    -- must have been issued within it. An operation that is never reconciled has no default period.
+    IF contract.repeatable_for IS NULL AND contract.reconcile IS NOT FALSE THEN
+        contract.repeatable_for := '@default_repeatable_hours@ hours';
+    END IF;
     RETURN contract.repeatable IS TRUE
        AND (contract.repeatable_for IS NULL OR @extschema@.idempotency_before(contract.repeatable_for) < (
         SELECT COALESCE(max(h.happened_at), r.created_at)

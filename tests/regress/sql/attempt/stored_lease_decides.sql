@@ -18,6 +18,7 @@ SELECT format($$SELECT r.state AS renewed FROM renew_attempt('s', 'sync:v1', 'sl
 \gexec
 
 -- An attempt that expired a year ago is neither failed nor free, and its worker can still complete it.
+SELECT configure_operation('sync:v1', '{"repeatable_for": "10 years"}');
 SELECT o, b.state FROM unnest('{charge:v1,sync:v1}'::text[]) AS o, begin_attempt('s', o, 'forgotten', '{}', :now, :a) AS b;
 UPDATE idempotency_record SET created_at = created_at - interval '1 year', lease_until = lease_until - interval '1 year' WHERE request_key = 'forgotten';
 SELECT o, f.state, t.short(format('SELECT * FROM reserve_request(%L, %L, %L, %L)', 's', o, 'forgotten', '{}')) AS reserve,
