@@ -100,7 +100,7 @@ fn check_and_finish<'a>(
 }
 
 /// Reserves the key for this transaction, or replays the outcome of its existing record. If this transaction has
-/// already reserved the key, only compares the requests, and fails with 40001 if the record has been deleted since.
+/// already reserved the key, fails with 55000, or with 40001 if the record has been deleted since.
 fn reserve<'a>(
     checked: &CheckedRequest<'a>,
     request: Json<'a>,
@@ -126,8 +126,8 @@ fn reserve<'a>(
         }
     };
     match call.evaluate(store, &record, Durability::Session)? {
-        // This transaction has already reserved the key with an equal request, so it acquires the key again.
-        ReplayVerdict::OwnEffect if is_reserved => Ok(Outcome::acquired(record.created_at)),
+        // If the key were acquired again, the caller would run the effect twice.
+        ReplayVerdict::OwnEffect if is_reserved => Err(Error::ReservedTwice),
         verdict => verdict.into_result(),
     }
 }

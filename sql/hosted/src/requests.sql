@@ -65,8 +65,7 @@ END $$;
 
 -- Acquires a key for reserve_request(), or for the effect of run_once() or run_sql_once() if is_effect is true. Returns
 -- the state acquired, or the stored result if the request has already finished. Any other record raises the error that
--- explains why the key cannot be used. As an exception, a transaction may reserve a key again that it has already
--- reserved, but may not run an effect under it.
+-- explains why the key cannot be used.
 CREATE FUNCTION @extschema@.idempotency_reserve(
     scope text, operation text, request_key text, request jsonb, wait_timeout interval,
     contract @extschema@.operation_contract, is_effect bool
@@ -101,11 +100,8 @@ BEGIN
             -- The request is the same, but unfinished. The state is acquired if this transaction holds the key. Only
             -- the state is needed, so no retention is passed.
             r.state := (idempotency_outcome_of(r, NULL)).state;
-            IF r.state = 'acquired' AND NOT is_effect THEN
-                RETURN idempotency_result('acquired', false, r.created_at);
-            END IF;
             PERFORM idempotency_key_error(scope, operation, request_key,
-                CASE WHEN r.state = 'acquired' THEN 'own_effect'
+                CASE WHEN r.state = 'acquired' THEN CASE WHEN is_effect THEN 'own_effect' ELSE 'reserved_twice' END
                      WHEN r.state = 'in_progress' THEN 'live_attempt'
                      -- No valid lease, run number or token: this is no attempt, but a reservation or an effect that was
                      -- committed without its response, so an operator must reconcile it.

@@ -8,7 +8,7 @@ SELECT count(*) FROM generate_series(1, 20000) AS n, reserve_request('s', 'test:
 -- Commit and roll back subtransactions while all reservations are open.
 DO $$ BEGIN FOR n IN 1..20000 LOOP BEGIN PERFORM 1; EXCEPTION WHEN division_by_zero THEN NULL; END; END LOOP; END $$;
 DO $$ BEGIN FOR n IN 1..20000 LOOP BEGIN RAISE division_by_zero; EXCEPTION WHEN division_by_zero THEN NULL; END; END LOOP; END $$;
-SELECT count(*) FROM generate_series(1, 20000) AS n, reserve_request('s', 'test:v1', n::text, '1') AS r WHERE r.state = 'acquired';
+SELECT count(*) FROM generate_series(1, 20000) AS n, find_request('s', 'test:v1', n::text) AS r WHERE r.state = 'acquired';
 SELECT count(*) FROM generate_series(1, 20000) AS n, complete_request('s', 'test:v1', n::text, '1');
 -- Do the same after all are completed.
 DO $$ BEGIN FOR n IN 1..20000 LOOP BEGIN PERFORM 1; EXCEPTION WHEN division_by_zero THEN NULL; END; END LOOP; END $$;

@@ -6,8 +6,8 @@
 BEGIN;
 SELECT state, replayed, response, http_status, sqlstate, message, detail, hint, created_at IS NOT NULL AS created, completed_at
   FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1}');
--- Reserving the key again in the same transaction returns acquired for an equal request, and is a mismatch for another.
-SELECT state, replayed FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 1.0}');
+-- Reserving the key again in the same transaction fails for an equal request, and is a mismatch for another.
+SELECT code, reason FROM t.attempt($$SELECT reserve_request('shop', 'ship:v1', 'k', '{"n": 1.0}')$$);
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM reserve_request('shop', 'ship:v1', 'k', '{"n": 2}')$$) AS o;
 SELECT state, replayed FROM find_request('shop', 'ship:v1', 'k');
 SELECT state, replayed, response, http_status, sqlstate, created_at IS NOT NULL AS created, completed_at >= created_at AS ends_after

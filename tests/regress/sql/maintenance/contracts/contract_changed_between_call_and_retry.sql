@@ -98,7 +98,7 @@ SELECT configure_operation('pay:v1', '{"keep_request": "digest", "ignored_paths"
 BEGIN;
 SELECT state FROM reserve_request('shop', 'pay:v1', 'reserved', '{"amount": 1, "trace": 1}');
 SELECT drop_operation('pay:v1');
-SELECT state FROM reserve_request('shop', 'pay:v1', 'reserved', '{"amount": 1, "trace": 2}');
+SELECT code, reason FROM t.attempt($$SELECT reserve_request('shop', 'pay:v1', 'reserved', '{"amount": 1, "trace": 2}')$$);
 SELECT o.code, o.reason FROM t.outcome($$SELECT * FROM reserve_request('shop', 'pay:v1', 'reserved', '{"amount": 2}')$$) AS o;
 SELECT state FROM complete_request('{"done": true}');
 COMMIT;
