@@ -50,6 +50,7 @@ BEGIN
             -- A JSON null as the request marks an abandoned key or a tombstone. As only the response, it marks an
             -- unfinished debit. See idempotency_debit_state().
             IF stored = request AND response <> 'null' THEN
+                unused := idempotency_await_standbys();
                 RETURN;
             ELSIF stored = 'null' THEN
                 PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key,
@@ -165,6 +166,7 @@ BEGIN
                            WHEN 0 THEN idempotency_differences(stored.message, message, '/message')
                            WHEN 1 THEN ARRAY['/message'] END);
             END IF;
+            unused := idempotency_await_standbys();
             RETURN NULL;
         ELSIF NOT (idempotency_is_scope(subscriber) AND idempotency_admit_body(message, NULL)) THEN
             -- Only a new message must pass these checks, so that any stored one can be redelivered. NULL selects the

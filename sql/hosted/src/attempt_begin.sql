@@ -178,6 +178,7 @@ BEGIN
                        NULL, NULL, new_token, 1, lease_until, NULL, NULL, NULL, provider_key,
                        request)::idempotency_attempt;
         ELSIF r.state IN ('completed', 'refused') AND r.comparison IS NULL AND r.request = request THEN
+            unused := idempotency_await_standbys(is_attempt => true);
             RETURN idempotency_attempt_result(r, r.state, replayed => true, retention => contract.retention,
                                               is_owner => false);
         ELSIF r.attempt IS NULL AND idempotency_is_held(scope, operation, request_key) THEN

@@ -114,6 +114,7 @@ BEGIN
            OR r.sqlstate IS NOT NULL THEN
             PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, 'ended_differently');
         END IF;
+        unused := idempotency_await_standbys(is_attempt => true);
         RETURN r;
     ELSIF idempotency_local('acquired') <> '' THEN
         -- This transaction has acquired some attempt, so check that it was not this one.

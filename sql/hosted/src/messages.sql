@@ -40,6 +40,7 @@ DECLARE
     verdict pg_catalog.text;
     configured interval;
     max_bytes integer;
+    unused pg_catalog.text;
 BEGIN
     IF NOT (idempotency_is_scope(subscriber) AND idempotency_is_name(message_id)) OR wait_timeout < '0' THEN
         -- One of these calls raises the error. idempotency_bound() does so for a negative timeout, for which it needs
@@ -59,6 +60,7 @@ BEGIN
                         PERFORM idempotency_error('lossy_statement', 'accept_message');
                     END IF;
                 END IF;
+                unused := idempotency_await_standbys();
                 RETURN false;
             END IF;
             PERFORM idempotency_key_error(subscriber, 'accept:v1', message_id, verdict,
@@ -187,6 +189,7 @@ BEGIN
             accepted := accepted || inserted;
             CONTINUE WHEN cardinality(inserted) < cardinality(new_ids);
         END IF;
+        unused := CASE WHEN COALESCE(accepted, '{}') = '{}' THEN idempotency_await_standbys() END;
         RETURN QUERY SELECT m.n, m.id, m.verdict
             FROM unnest(message_ids, verdicts) WITH ORDINALITY AS m (id, verdict, n);
         RETURN;

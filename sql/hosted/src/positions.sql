@@ -72,6 +72,7 @@ LANGUAGE plpgsql COST 1000 @as_owner@ AS $$
 #variable_conflict use_variable
 DECLARE
     configured interval;
+    unused pg_catalog.text;
 BEGIN
     IF position IS NULL OR position < 0 OR wait_timeout < '0' THEN
         -- The first two calls raise the errors for a NULL position and for a negative timeout.
@@ -88,6 +89,7 @@ BEGIN
                         AND idempotency_is_own(p.xmin, p.accepted_at);
                 END IF;
             END IF;
+            unused := idempotency_await_standbys();
             RETURN false;
         END IF;
         SELECT c.wait_timeout INTO configured FROM operation_contract AS c WHERE c.operation = 'accept:v1';
@@ -127,6 +129,8 @@ BEGIN
           FROM unnest(positions) WITH ORDINALITY AS u (p, n) WHERE u.p > reached;
         IF first IS NOT NULL THEN
             CONTINUE WHEN NOT idempotency_advance(wait_ms, subscriber, stream, first, last);
+        ELSE
+            PERFORM idempotency_await_standbys();
         END IF;
         RETURN QUERY
             SELECT u.n, u.p, CASE WHEN u.p > GREATEST(reached, max(u.p) OVER earlier) THEN 'accepted'

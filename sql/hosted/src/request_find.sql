@@ -74,15 +74,8 @@ BEGIN
         IF outcome.state = 'acquired' OR idempotency_is_running(scope, operation, request_key) THEN
             PERFORM idempotency_error('held_by_caller');
         ELSIF outcome.replayed THEN
-            -- The client acts on this result, so it must be durable. Write a WAL record, because a commit waits for
-            -- earlier commits to become durable only if its transaction has written WAL. The subquery checks that the
-            -- owner may execute the variant of the function that takes its content as text.
-            IF NOT pg_is_in_recovery() AND EXISTS (
-                   SELECT FROM pg_proc AS p
-                    WHERE p.proname = 'pg_logical_emit_message' AND p.proargtypes[2] = 'text'::regtype
-                      AND has_function_privilege(p.oid, 'EXECUTE')) THEN
-                PERFORM pg_logical_emit_message(true, 'idempotency', '');
-            END IF;
+            -- The client acts on this result, so it must be durable, even after an asynchronous commit.
+            PERFORM idempotency_write_wal();
             RETURN outcome;
         ELSIF FOUND THEN
             outcome := idempotency_abandon_attempt(scope, operation, request_key, wait_ms, contract.retention);

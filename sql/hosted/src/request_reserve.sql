@@ -43,6 +43,7 @@ BEGIN
             -- This is the only replay. idempotency_check_retry() rejects every other finished record: one with a
             -- different request or with comparison rules, and an abandoned or purged key.
             IF r.state IN ('completed', 'refused') AND r.comparison IS NULL AND r.request = request THEN
+                unused := idempotency_await_standbys();
                 RETURN idempotency_result(r.state, true, r.created_at, r.completed_at, contract.retention, r.response,
                                           r.http_status, r.sqlstate, r.message, r.detail, r.hint);
             ELSIF idempotency_is_running(scope, operation, request_key) THEN

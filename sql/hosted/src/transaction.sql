@@ -10,6 +10,7 @@
 --                                  that it has begun without a history entry
 --   idempotency_sql.test           set once it has finished such an attempt, after which it cannot commit: 'queued',
 --                                  or the time of the last statement that fired idempotency_require_rollback()
+--   idempotency_sql.wrote_wal      set once idempotency_write_wal() has run
 --
 -- Further open reservations have an infinite lease, by which the index on leases finds them. The first has none, so
 -- that its completion is a HOT update.
@@ -113,13 +114,6 @@ BEGIN
     entry := COALESCE(entry -> 0, NULLIF(idempotency_local('attempt'), '')::json);
     RETURN QUERY SELECT entry ->> 0, entry ->> 1, entry ->> 2, (entry ->> 3)::int4 WHERE entry IS NOT NULL;
 END $$;
-
--- Raises synchronous_commit to on for this transaction, if it is weaker. Used for results on which the client acts
--- outside the database.
-CREATE FUNCTION @extschema@.idempotency_commit_synchronously() RETURNS text
-LANGUAGE sql
-RETURN CASE WHEN current_setting('synchronous_commit') = ANY ('{off,local,remote_write}')
-            THEN set_config('synchronous_commit', 'on', true) END;
 
 -- The deferred trigger that rejects the commit of an unfinished reservation. NEW is the record as it was when the
 -- trigger was queued, so the function reads its current state.
