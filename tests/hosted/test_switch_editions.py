@@ -364,7 +364,7 @@ def test_switch_back_lists_additions(sh, owner, major, schema):
     additions = {
         "account|constraint|account_balance_check1": "ALTER TABLE account ADD CHECK (balance < 1e9)",
         "account|index|account_balance_idx": "CREATE INDEX ON account (balance)",
-        "account|policy|own": "CREATE POLICY own ON account USING (account_id = 1)",
+        "account|policy|own": "CREATE POLICY own ON account FOR SELECT USING (account_id = 1)",
         "account|row-level security|": "ALTER TABLE account ENABLE ROW LEVEL SECURITY",
         "account|rule|keep": "CREATE RULE keep AS ON DELETE TO account DO INSTEAD NOTHING",
         "account|trigger|audit": "CREATE TRIGGER audit AFTER DELETE ON account EXECUTE FUNCTION audit()",

@@ -42,6 +42,10 @@ BEGIN
             PERFORM idempotency_error('own_effect');
         END IF;
     END IF;
+    -- A retry is checked too, because it reveals a balance.
+    IF idempotency_is_hidden('account', account_id) THEN
+        PERFORM idempotency_no_account('request_result', account_id);
+    END IF;
     FOR round IN 1..100 LOOP
         SELECT r.request, r.response, r.created_at INTO stored, response, created_at FROM request_result AS r
          WHERE r.account_id = account_id AND r.operation = 'debit:v1' AND r.request_key = request_key;
@@ -89,6 +93,7 @@ BEGIN
                 PERFORM idempotency_error('balance_unchanged');
             END IF;
         END IF;
+        unused := idempotency_check_triggers('account');
         unused := idempotency_set_local('effects', effects);
         IF balance <> predicted THEN
             response := jsonb_build_object('balance', balance);
@@ -148,6 +153,9 @@ BEGIN
             PERFORM idempotency_error('own_effect');
         END IF;
     END IF;
+    IF idempotency_is_hidden('account', account_id) THEN
+        PERFORM idempotency_no_account('processed_message', account_id);
+    END IF;
     FOR round IN 1..100 LOOP
         SELECT r.account_id, r.amount, r.message INTO stored FROM processed_message AS r
          WHERE r.subscriber = subscriber AND r.message_id = message_id;
@@ -191,6 +199,7 @@ BEGIN
         IF NOT FOUND THEN
             PERFORM idempotency_error('balance_unchanged');
         END IF;
+        unused := idempotency_check_triggers('account');
         unused := idempotency_set_local('effects', effects);
         RETURN balance;
     END LOOP;

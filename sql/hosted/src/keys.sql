@@ -96,6 +96,8 @@ CREATE FUNCTION @extschema@.idempotency_insert(
 )
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
+DECLARE
+    unused text;
 BEGIN
     IF bound IS NOT NULL THEN
         -- That function sets the timeout, and calls this one again without a bound.
@@ -107,20 +109,24 @@ BEGIN
         VALUES (scope, operation, request_key, request, CASE WHEN token IS NOT NULL THEN 1 END, lease_until, token,
                 provider_key)
             ON CONFLICT ((r.scope), (r.operation), (r.request_key)) DO NOTHING RETURNING r.created_at INTO created_at;
+        unused := idempotency_check_triggers('idempotency_record', 'idempotency_attempt_history');
     -- accept:v1 is the only built-in operation without an account.
     ELSIF account_id IS NULL THEN
         INSERT INTO @extschema@.accepted_message AS r (subscriber, message_id, message, comparison)
         VALUES (scope, request_key, request, extra)
             ON CONFLICT ((r.subscriber), (r.message_id)) DO NOTHING RETURNING r.accepted_at INTO created_at;
+        unused := idempotency_check_triggers('accepted_message');
     ELSIF operation = 'debit:v1' THEN
         INSERT INTO @extschema@.request_result AS r (account_id, operation, request_key, request, response)
         VALUES (account_id, operation, request_key, request, extra)
             ON CONFLICT ((r.account_id), (r.operation), (r.request_key)) DO NOTHING
             RETURNING r.created_at INTO created_at;
+        unused := idempotency_check_triggers('request_result');
     ELSE
         INSERT INTO @extschema@.processed_message AS r (subscriber, message_id, account_id, amount, message)
         VALUES (scope, request_key::uuid, account_id, amount, request)
             ON CONFLICT ((r.subscriber), (r.message_id)) DO NOTHING RETURNING r.processed_at INTO created_at;
+        unused := idempotency_check_triggers('processed_message');
     END IF;
 END $$;
 

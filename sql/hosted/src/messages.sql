@@ -89,6 +89,8 @@ CREATE FUNCTION @extschema@.idempotency_insert_messages(
 )
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
+DECLARE
+    unused text;
 BEGIN
     WITH new AS (
         INSERT INTO accepted_message AS a (subscriber, message_id, message)
@@ -96,6 +98,7 @@ BEGIN
          ORDER BY m.id COLLATE "C"
             ON CONFLICT ((a.subscriber), (a.message_id)) DO NOTHING RETURNING a.message_id)
     SELECT ARRAY(TABLE new) INTO inserted;
+    unused := idempotency_check_triggers('accepted_message');
 END $$;
 
 -- Runs idempotency_insert_messages() with a lock timeout, in the same way as idempotency_insert_within().

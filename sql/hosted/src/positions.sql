@@ -8,6 +8,8 @@ CREATE FUNCTION @extschema@.idempotency_advance(bound int4, subscriber text, str
 RETURNS bool
 LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
+DECLARE
+    unused text;
 BEGIN
     IF bound IS NOT NULL THEN
         -- That function sets the timeout, and calls this one again without a bound.
@@ -16,6 +18,7 @@ BEGIN
     INSERT INTO @extschema@.accepted_position AS p (subscriber, stream, position) VALUES (subscriber, stream, last)
         ON CONFLICT ((p.subscriber), (p.stream))
         DO UPDATE SET position = last, accepted_at = clock_timestamp() WHERE p.position < first;
+    unused := idempotency_check_triggers('accepted_position');
     RETURN FOUND;
 END $$;
 

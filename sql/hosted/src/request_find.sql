@@ -25,11 +25,13 @@ BEGIN
                CASE s.state WHEN 'completed' THEN 200 END
           INTO r.state, r.created_at, r.completed_at, r.response, r.http_status
           FROM request_result AS d, idempotency_debit_state(d.request, d.response) AS s (state)
-         WHERE d.account_id = scope::int8 AND d.operation = operation AND d.request_key = request_key;
+         WHERE d.account_id = scope::int8 AND d.operation = operation AND d.request_key = request_key
+           AND NOT idempotency_is_hidden('account', d.account_id);
     ELSIF operation = 'consume:v1' THEN
         SELECT @extschema@.idempotency_credit_state(p.amount), p.processed_at, p.processed_at
           INTO r.state, r.created_at, r.completed_at
-          FROM processed_message AS p WHERE p.subscriber = scope AND p.message_id = request_key::uuid;
+          FROM processed_message AS p WHERE p.subscriber = scope AND p.message_id = request_key::uuid
+           AND NOT idempotency_is_hidden('account', p.account_id);
     ELSE
         SELECT @extschema@.idempotency_acceptance_state(a.message, a.comparison), a.accepted_at, a.accepted_at
           INTO r.state, r.created_at, r.completed_at
@@ -88,7 +90,8 @@ BEGIN
         ELSIF operation = 'consume:v1' THEN
             PERFORM idempotency_error('abandoned_credit');
         ELSIF operation = 'debit:v1' THEN
-            IF NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = scope::int8) THEN
+            IF idempotency_is_hidden('account', scope::int8)
+               OR NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = scope::int8) THEN
                 PERFORM idempotency_no_account('request_result', scope::int8);
             END IF;
             -- A JSON null as both request and response marks a debit as abandoned.

@@ -1,0 +1,129 @@
+-- Rejects a call that the owner's additions to the tables make unsafe, because the call runs as the owner:
+--
+-- - A policy on account does not apply to the owner, and so would not restrict the caller.
+-- - Since PostgreSQL 18, a deferred trigger runs as the role that queued it, but with the caller's search_path.
+--
+-- Each check is behind a condition that the planner evaluates, so that a table without additions costs a call nothing;
+-- see sql/README.md. The conditions are true if in doubt, because a plan outlives the snapshot with which it was made.
+
+-- Whether a table may have row-level security. A nonzero xmax means that the snapshot may miss a newer catalog row.
+CREATE FUNCTION @extschema@.idempotency_may_have_policies(relation regclass) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN NOT EXISTS (SELECT FROM pg_class AS c WHERE c.oid = relation AND NOT c.relrowsecurity AND c.xmax = 0);
+END $$;
+
+-- Lists the policies on account that limit which accounts a role may update. A constant policy only allows or denies
+-- direct access, and does not tell accounts apart.
+CREATE FUNCTION @extschema@.idempotency_limiting_policies(role oid) RETURNS SETOF name
+LANGUAGE sql STABLE AS $$
+    WITH policy AS (
+        SELECT p.polname AS name, p.polpermissive AS is_permissive,
+               ARRAY[COALESCE(pg_get_expr(p.polqual, c.oid), 'true'),
+                     COALESCE(pg_get_expr(p.polwithcheck, c.oid), 'true')] AS conditions
+          FROM pg_class AS c JOIN pg_policy AS p ON p.polrelid = c.oid JOIN pg_roles AS r ON r.oid = role
+         -- The policy is for UPDATE (w) or for all commands (*).
+         WHERE c.oid = 'account'::regclass AND c.relrowsecurity AND p.polcmd IN ('w', '*') AND NOT r.rolbypassrls
+           AND EXISTS (SELECT FROM unnest(p.polroles) AS named
+                        WHERE CASE WHEN named = 0 THEN true ELSE pg_has_role(role, named, 'USAGE') END)
+    )
+    SELECT p.name FROM policy AS p
+     WHERE NOT p.conditions <@ '{true,false}'
+       -- A permissive policy that allows every row overrides the other permissive ones.
+       AND NOT (p.is_permissive AND EXISTS (SELECT FROM policy WHERE is_permissive AND conditions <@ '{true}'))
+$$;
+
+-- Raises 42501 if a policy limits the caller but not the owner. Otherwise returns whether a policy hides the account,
+-- as it can with FORCE ROW LEVEL SECURITY.
+--
+-- A session's role that has no access level has called through another role's SECURITY DEFINER function, so the caller
+-- is then the owner or any role with the level use.
+CREATE FUNCTION @extschema@.idempotency_check_policies(account_id int8) RETURNS bool
+LANGUAGE plpgsql AS $$
+DECLARE
+    is_forced bool := row_security_active('account'::regclass);
+    session_role oid := to_regrole(quote_ident(idempotency_session_role()));
+    ignored name;
+BEGIN
+    IF EXISTS (SELECT FROM pg_policy AS p WHERE p.polrelid = 'account'::regclass AND p.polcmd IN ('w', '*')) THEN
+        SELECT min(policy) INTO ignored
+          FROM unnest(CASE WHEN has_function_privilege(session_role, 'idempotency_sql_version'::regproc, 'EXECUTE')
+                           THEN ARRAY[session_role]
+                           ELSE ARRAY(SELECT g.role::oid FROM idempotency_grant AS g WHERE g.access = 'use')
+                      END) AS caller,
+               idempotency_limiting_policies(caller) AS policy
+         WHERE NOT pg_has_role(caller, quote_ident(current_user)::regrole, 'MEMBER')
+           AND NOT (is_forced AND policy IN (SELECT idempotency_limiting_policies(quote_ident(current_user)::regrole)));
+    END IF;
+    IF ignored IS NOT NULL THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = format('policy "%s" on table "account" cannot restrict this call', ignored),
+            DETAIL = 'The functions of the SQL edition access the table as its owner.',
+            HINT = 'If the policy is only for direct queries, create it FOR SELECT. To limit debits, revoke the '
+                   'role''s access level, and let it call a SECURITY DEFINER function that checks the account.';
+    END IF;
+    RETURN is_forced AND NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = $1);
+END $$;
+
+-- Whether a call must treat an account as missing. Can raise the error of idempotency_check_policies(). accounts is the
+-- constant 'account'.
+CREATE FUNCTION @extschema@.idempotency_is_hidden(accounts regclass, account_id int8) RETURNS bool
+LANGUAGE sql
+RETURN CASE WHEN @extschema@.idempotency_may_have_policies(accounts)
+            THEN @extschema@.idempotency_check_policies(account_id) ELSE false END;
+
+-- Whether the tables may have a deferrable trigger that runs as the owner. The function is volatile, so that it gets a
+-- new snapshot, which it cannot above READ COMMITTED. A change of a partition would not invalidate the plan.
+CREATE FUNCTION @extschema@.idempotency_find_deferrable(relations regclass[]) RETURNS bool
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN current_setting('server_version_num')::int4 >= 180000 AND (
+        current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+        OR EXISTS (SELECT FROM pg_class AS c WHERE c.oid = ANY (relations) AND c.relkind = 'p')
+        OR EXISTS (SELECT FROM pg_trigger AS t
+                    WHERE t.tgrelid = ANY (relations) AND t.tgdeferrable AND NOT t.tgisinternal
+                      AND t.tgfoid NOT IN ('idempotency_require_finished'::regproc,
+                                           'idempotency_require_rollback'::regproc)));
+END $$;
+
+-- Lets the planner evaluate that function.
+CREATE FUNCTION @extschema@.idempotency_may_defer(relations regclass[]) RETURNS bool
+LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN idempotency_find_deferrable(relations);
+END $$;
+
+-- Raises 42501 if one of the tables has a deferrable trigger whose function has no fixed search_path, unless the
+-- session's role could become the owner anyway. Calls only update account, so its other triggers do not count.
+CREATE FUNCTION @extschema@.idempotency_reject_deferrable(relations regclass[]) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    unsafe record;
+BEGIN
+    SELECT t.tgname, t.tgrelid::regclass AS relation, f.pronamespace::regnamespace AS namespace, f.proname INTO unsafe
+      FROM unnest(relations) AS root LEFT JOIN pg_partition_tree(root) AS p ON true
+      JOIN pg_trigger AS t ON t.tgrelid = COALESCE(p.relid, root)
+      JOIN pg_proc AS f ON f.oid = t.tgfoid
+     -- In tgtype, the bit 16 means UPDATE.
+     WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgenabled <> 'D'
+       AND (root <> 'account'::regclass OR t.tgtype & 16 <> 0)
+       AND NOT EXISTS (SELECT FROM unnest(f.proconfig) AS setting WHERE starts_with(setting, 'search_path='));
+    IF FOUND AND pg_has_role(to_regrole(quote_ident(idempotency_session_role())), quote_ident(current_user)::regrole,
+                             'MEMBER') IS NOT TRUE THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = format('trigger "%s" of table "%s" cannot be deferred in this call', unsafe.tgname,
+                             unsafe.relation),
+            DETAIL = 'At COMMIT the trigger would run with the caller''s search_path.',
+            HINT = format('Schema-qualify the names in the trigger function, and set its search_path: '
+                          'ALTER FUNCTION %s.%I() SET search_path = pg_catalog, pg_temp;',
+                          unsafe.namespace, unsafe.proname);
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- Called when a first call has written to these tables, whose locks now keep a trigger from being created. A call that
+-- changes an existing record is not checked, so that no worker loses its outcome.
+CREATE FUNCTION @extschema@.idempotency_check_triggers(VARIADIC relations regclass[]) RETURNS text
+LANGUAGE sql
+RETURN CASE WHEN @extschema@.idempotency_may_defer(relations)
+            THEN @extschema@.idempotency_reject_deferrable(relations) END;
