@@ -34,7 +34,8 @@ DECLARE
     command text;
     commands text[] := ARRAY[
         $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -74,7 +75,9 @@ BEGIN
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}'),
+        ('@extschema@.idempotency_grant', false, '{{role,regrole}, {access,text}, {scopes,text[]},
+            {scope_setting,text}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -194,6 +197,109 @@ COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
 
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: earlier form of idempotency_call_counts(), which dumps may still grant';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_installation_problems()
+RETURNS TABLE (table_name text, problem text, rows int8, next_statement text)
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 5
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH owner AS (
+        SELECT c.relowner::regrole AS role, r.rolsuper AS is_superuser, c.relnamespace::regnamespace AS schema
+          FROM pg_class AS c JOIN pg_roles AS r ON r.oid = c.relowner
+         WHERE c.oid = '@extschema@.idempotency_grant'::regclass
+    ), held AS MATERIALIZED (
+        SELECT a.grantee, o.privilege FROM @extschema@.idempotency_object() AS o, aclexplode(o.acl) AS a
+    ), incomplete AS MATERIALIZED (
+        SELECT DISTINCT d.role, d.access
+          FROM (SELECT g.role::oid, l.access, l.privilege
+                  FROM @extschema@.idempotency_grant AS g
+                  JOIN @extschema@.idempotency_privilege() AS l ON l.access = g.access
+                -- Unlike an anti-join, EXCEPT never becomes a nested loop when the table has no statistics.
+                EXCEPT
+                SELECT h.grantee, l.access, l.privilege
+                  FROM held AS h JOIN @extschema@.idempotency_privilege() AS l USING (privilege)) AS d
+          JOIN pg_roles AS r ON r.oid = d.role
+         -- The tables' owner needs no access level.
+         WHERE d.role <> (SELECT o.role::oid FROM owner AS o)
+    ), new_owner AS (
+        -- REASSIGN OWNED transfers the tables, but not the grant option. A superuser can do without that option, until
+        -- DROP OWNED removes the privileges that the old owner had granted. Only a function that every release has is
+        -- tested, because an update gives the current owner the option on new functions.
+        SELECT o.role, o.schema,
+               @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass) AS is_on_citus
+          FROM owner AS o JOIN pg_proc AS p ON p.oid = '@extschema@.idempotency_sync_grants()'::regprocedure
+         WHERE NOT EXISTS (SELECT FROM aclexplode(p.proacl) AS a WHERE a.grantee = o.role::oid AND a.is_grantable)
+           AND (EXISTS (SELECT FROM incomplete)
+                OR NOT has_function_privilege(o.role::oid, p.oid, 'EXECUTE WITH GRANT OPTION'::text))
+    )
+    -- idempotency_sync_owner() would restore access too. But on PostgreSQL 15, the old owner would remain in the
+    -- objects' initial privileges, and later dumps would fail to restore.
+    SELECT 'idempotency_grant',
+           concat(o.role, ' owns the tables, but lacks the privileges of an owner, as after REASSIGN OWNED',
+                  CASE WHEN o.is_on_citus THEN '; follow the manual''s steps for a new owner on Citus' END), NULL,
+           CASE WHEN NOT o.is_on_citus
+                THEN format('SELECT %s.idempotency_set_owner(%L::regrole);', o.schema, o.role) END
+      FROM new_owner AS o
+    UNION ALL
+    -- Privileges can be missing after a restore without privileges, and after an update of the extension.
+    SELECT 'idempotency_grant',
+           concat('the role lacks privileges that the grant gives',
+                  -- A superuser's plain restore takes over the tables, and leaves the other roles without any
+                  -- privilege. idempotency_sync_grants() would then remove this row, but leave the former owner without
+                  -- access.
+                  CASE WHEN bool_or(o.is_superuser AND g.role NOT IN (SELECT h.grantee FROM held AS h))
+                       THEN '; if a restore has changed the tables'' owner, call idempotency_set_owner() instead of '
+                            'idempotency_sync_grants()'
+                       END),
+           count(*), format('SELECT %s;', '@extschema@.idempotency_sync_grants()'::regprocedure)
+      FROM incomplete AS g, owner AS o
+    HAVING count(*) > 0 AND NOT EXISTS (SELECT FROM new_owner)
+    UNION ALL
+    -- Without these triggers, open sessions keep their cached grants and contracts. A plain ENABLE TRIGGER is not
+    -- enough for changes that arrive by logical replication. In tgenabled, A means ENABLE ALWAYS, and D disabled.
+    SELECT c.relname::text, format('trigger "%s" is %s', t.tgname,
+               CASE t.tgenabled WHEN 'D' THEN 'disabled' ELSE 'not set to ENABLE ALWAYS' END), NULL,
+           format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I;', c.oid::regclass, t.tgname)
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+      JOIN pg_trigger AS t ON t.tgrelid = c.oid
+     WHERE e.extname = 'idempotency' AND t.tgenabled <> 'A'
+       AND t.tgname ~ '^idempotency_(grant|contract)_(changed|truncated|change_received)$'
+    UNION ALL
+    -- pg_dump includes the rows of an extension's table only if extconfig lists it, and ALTER EXTENSION DROP TABLE
+    -- removes it from that list.
+    SELECT c.relname::text, 'pg_dump leaves its rows out', NULL,
+           -- This repairs only an ordinary table (r). The rows of a partitioned table (p) are dumped with its
+           -- partitions.
+           CASE WHEN c.relkind = 'r' THEN format(
+               'UPDATE pg_extension SET extconfig = array_append(extconfig, %L::regclass::oid), '
+               'extcondition = array_append(extcondition, '''') WHERE extname = ''idempotency'';', c.oid::regclass) END
+      FROM pg_extension AS e
+      JOIN pg_class AS c ON c.relnamespace = e.extnamespace
+     WHERE e.extname = 'idempotency'
+       AND c.relname = ANY (ARRAY[
+               'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
+               'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
+               'operation_contract'])
+       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')))
+    UNION ALL
+    -- The statement grants nothing, because only the owner knows which roles the policy was meant to limit. A policy
+    -- that is restrictive or has no USING clause does not say which accounts a role may use.
+    SELECT 'account',
+           format('a dump omits policy "%s", so after a restore its roles can use every account; give them a view and '
+                  'a function instead of their access level and their privileges on the table', p.polname), NULL,
+           CASE WHEN p.polpermissive AND p.polqual IS NOT NULL THEN format(
+               'CREATE VIEW %1$I WITH (security_barrier) AS SELECT account_id, balance FROM %3$s.account WHERE %4$s; '
+               'CREATE FUNCTION %2$I(account int8, key text, amount int8) RETURNS jsonb SECURITY DEFINER '
+               'SET search_path = pg_catalog, pg_temp RETURN %3$s.debit_once((SELECT a.account_id FROM %1$I AS a '
+               'WHERE a.account_id = $1), $2, $3); REVOKE ALL ON FUNCTION %2$I FROM PUBLIC;',
+               p.polname, 'debit_' || p.polname::text, o.schema, pg_get_expr(p.polqual, p.polrelid)) END
+      FROM pg_policy AS p, owner AS o
+     WHERE p.polrelid = '@extschema@.account'::regclass;
+END;
+
+COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
+    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for verify_idempotency()';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

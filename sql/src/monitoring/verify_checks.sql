@@ -118,6 +118,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_grant_tables() IS
 -- 2. Otherwise, a role has a row in idempotency_grant, but lacks an SQL privilege that its access level includes.
 -- 3. A trigger that announces changed grants or contracts does not always fire.
 -- 4. pg_dump would omit a table's rows.
+-- 5. pg_dump would omit a policy on account, but keep the privileges that it limits.
 --
 -- The CTE held has the privileges that roles have on the extension's objects, and incomplete has the grants for which
 -- one is missing.
@@ -205,7 +206,21 @@ BEGIN ATOMIC
                'account', 'request_result', 'processed_message', 'accepted_message', 'accepted_position',
                'idempotency_record', 'idempotency_attempt_history', 'idempotency_provider_secret', 'idempotency_grant',
                'operation_contract'])
-       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')));
+       AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')))
+    UNION ALL
+    -- The statement grants nothing, because only the owner knows which roles the policy was meant to limit. A policy
+    -- that is restrictive or has no USING clause does not say which accounts a role may use.
+    SELECT 'account',
+           format('a dump omits policy "%s", so after a restore its roles can use every account; give them a view and '
+                  'a function instead of their access level and their privileges on the table', p.polname), NULL,
+           CASE WHEN p.polpermissive AND p.polqual IS NOT NULL THEN format(
+               'CREATE VIEW %1$I WITH (security_barrier) AS SELECT account_id, balance FROM %3$s.account WHERE %4$s; '
+               'CREATE FUNCTION %2$I(account int8, key text, amount int8) RETURNS jsonb SECURITY DEFINER '
+               'SET search_path = pg_catalog, pg_temp RETURN %3$s.debit_once((SELECT a.account_id FROM %1$I AS a '
+               'WHERE a.account_id = $1), $2, $3); REVOKE ALL ON FUNCTION %2$I FROM PUBLIC;',
+               p.polname, 'debit_' || p.polname::text, o.schema, pg_get_expr(p.polqual, p.polrelid)) END
+      FROM pg_policy AS p, owner AS o
+     WHERE p.polrelid = '@extschema@.account'::regclass;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
-    'Internal: missing privileges, disabled triggers, and tables whose rows are not dumped, for verify_idempotency()';
+    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for verify_idempotency()';
