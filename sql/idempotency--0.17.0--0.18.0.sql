@@ -299,7 +299,8 @@ BEGIN ATOMIC
 END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
-    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for verify_idempotency()';
+    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for '
+    'verify_idempotency()';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 

@@ -223,4 +223,5 @@ BEGIN ATOMIC
      WHERE p.polrelid = '@extschema@.account'::regclass;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
-    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for verify_idempotency()';
+    'Internal: missing privileges, disabled triggers, and rows and policies that are not dumped, for '
+    'verify_idempotency()';
