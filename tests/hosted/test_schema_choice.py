@@ -35,6 +35,9 @@ CASES = {
     "extension": ("", f"{EMPTY}; CREATE EXTENSION idempotency SCHEMA idempotency", PUBLIC, "42710"),
     "unrelated_table": ("", "CREATE SCHEMA app CREATE TABLE idempotency_record ()", PUBLIC, "app public"),
     "public_by_setting": ("idempotency", NOTHING, named("public"), "idempotency public"),
+    "default_name_beside_another": ("public", NOTHING, named("idempotency"), "42710"),
+    "default_name_beside_the_extension": ("", "CREATE EXTENSION idempotency", named("idempotency"), "42710"),
+    "default_name_of_an_existing_schema": ("keys", EMPTY, named("idempotency"), "idempotency keys"),
     "schema_per_tenant": ("idempotency", "CREATE SCHEMA acme", "SET search_path = acme, public", "acme idempotency"),
     "schema_of_the_user": ("idempotency", "CREATE SCHEMA tenant", DEFAULT, "42710"),
 }
@@ -57,9 +60,3 @@ def test_schema_choice_of_an_update(tenant):
         "f",
         "f",
     ]
-
-
-def test_schema_choice_warns_of_keys_in_public(tenant):
-    assert tenant("-f", FILE) == ""
-    assert "WARNING" in tenant("-c", named("idempotency"), "-f", FILE)
-    assert tenant("-c", named("idempotency"), "-f", FILE) == ""

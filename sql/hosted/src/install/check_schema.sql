@@ -42,12 +42,4 @@ BEGIN
                         ELSE 'Check that the schema contains nothing that ' || schema_owner || ' has created. Then run '
                              'ALTER SCHEMA ' || target || ' OWNER TO ' || quote_ident(current_user) || '.' END;
     END IF;
-    -- Before 0.8.0, a file that was meant for the schema idempotency could end up in public.
-    IF records IS NULL AND target = 'idempotency' AND EXISTS (
-           SELECT FROM pg_proc AS p
-            WHERE p.proname = 'idempotency_sql_version' AND p.pronamespace = to_regnamespace('public')) THEN
-        RAISE WARNING USING MESSAGE = 'installing "idempotency" again, although schema public has an installation',
-            DETAIL = 'The two installations do not share keys.',
-            HINT = 'To keep using the existing keys, name the schema public instead.';
-    END IF;
 END;

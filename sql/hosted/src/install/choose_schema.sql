@@ -10,6 +10,16 @@ BEGIN
         SELECT s.name INTO target FROM unnest(visible_schemas) WITH ORDINALITY AS s (name, n)
          WHERE to_regclass(quote_ident(s.name) || '.idempotency_record') IS NOT NULL ORDER BY s.n LIMIT 1;
     ELSIF to_regnamespace(quote_ident(target)) IS NULL THEN
+        -- The packages and the manual name the schema idempotency by default, so the caller may not have chosen it.
+        SELECT min(p.pronamespace::regnamespace::text) INTO other_schema
+          FROM pg_proc AS p JOIN pg_class AS c ON c.relnamespace = p.pronamespace AND c.relname = 'idempotency_record'
+         WHERE target = 'idempotency' AND p.proname = 'debit_once' AND c.relpersistence <> 't';
+        IF other_schema IS NOT NULL THEN
+            RAISE duplicate_object USING MESSAGE = '"idempotency" is already installed in schema ' || other_schema,
+                DETAIL = 'A second installation would not have its keys, so retries would run again.',
+                HINT = 'Name that schema instead, with a package in the option schema of the installer and of every '
+                       'call. For a separate installation, first run CREATE SCHEMA idempotency.';
+        END IF;
         EXECUTE 'CREATE SCHEMA ' || quote_ident(target);
     END IF;
     IF target IS NULL THEN
