@@ -34,51 +34,60 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_int4(text) IS
 
 -- Converts a time that an import's query returns in another type, usually as text.
 --
--- A date such as 03/04/2027 depends on DateStyle, and a record with a misread date can be purged early. So the function
--- also reads the value with each order of day, month and year, and warns if one gives another valid time. Checking here
--- spares the import a second run of its query. The transaction-local setting idempotency_import.has_warned limits an
--- import to one warning. The regular expression allows a quote before the year, for a value that was a JSON string.
+-- A record with a misread time can be purged early. So the function fails if the value has no zone and the session's is
+-- not UTC, or if another order of day, month and year gives another valid time, as for 03/04/2027. Checking here spares
+-- the import a second run of its query.
 CREATE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
 AS $function$
 DECLARE
     style CONSTANT text := current_setting('DateStyle');
+    zone CONSTANT text := current_setting('TimeZone');
     result timestamptz;
     field_order text;
     is_ambiguous bool;
 BEGIN
-    result := value::timestamptz;
-    -- A date that starts with a four-digit year is the same in every style.
-    IF value COLLATE "C" ~ '^"?[0-9]{4}' OR current_setting('idempotency_import.has_warned', true) = 'on' THEN
-        RETURN result;
+    BEGIN
+        result := value::timestamptz;
+    EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
+        RETURN NULL;
+    END;
+    -- A date that starts with a four-digit year is the same in every style. A quote precedes it in a JSON string.
+    IF value COLLATE "C" !~ '^"?[0-9]{4}' THEN
+        FOREACH field_order IN ARRAY ARRAY['DMY', 'MDY', 'YMD'] LOOP
+            BEGIN
+                PERFORM set_config('DateStyle', field_order, true);
+                is_ambiguous := value::timestamptz <> result;
+                PERFORM set_config('DateStyle', style, true);
+            EXCEPTION WHEN data_exception THEN
+                is_ambiguous := false;
+            END;
+            IF is_ambiguous THEN
+                -- The hint uses YY, which reads both 27 and 2027 as 2027. YYYY would read the first as the year 27.
+                RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
+                    MESSAGE = 'the dates of this import depend on DateStyle',
+                    DETAIL = format('%s would be read as %s.', to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
+                    HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YY HH24:MI:SS'').';
+            END IF;
+        END LOOP;
     END IF;
-    FOREACH field_order IN ARRAY ARRAY['DMY', 'MDY', 'YMD'] LOOP
-        BEGIN
-            PERFORM set_config('DateStyle', field_order, true);
-            is_ambiguous := value::timestamptz <> result;
-            PERFORM set_config('DateStyle', style, true);
-        EXCEPTION WHEN data_exception THEN
-            is_ambiguous := false;
-        END;
+    IF date_part('timezone', result) <> 0 THEN
+        PERFORM set_config('TimeZone', 'UTC', true);
+        is_ambiguous := value::timestamptz <> result;
+        PERFORM set_config('TimeZone', zone, true);
         IF is_ambiguous THEN
-            PERFORM set_config('idempotency_import.has_warned', 'on', true);
-            -- The hint uses YY, which reads both 27 and 2027 as 2027. YYYY would read the first as the year 27.
-            RAISE WARNING 'the dates of this import depend on DateStyle'
-                USING DETAIL = format('%s is read as %s. If that is wrong, records can be purged early.',
-                                      to_json(value), to_char(result, 'FMMonth FMDD, YYYY')),
-                      HINT = 'Name the format in this query, as in to_timestamp(created_at, ''DD.MM.YY HH24:MI:SS'').'
-                             ' Importing again does not correct the records that are already imported.';
-            EXIT;
+            RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
+                MESSAGE = 'the times of this import have no time zone',
+                DETAIL = format('%s would be read as a time in the session''s zone, %s.', to_json(value), zone),
+                HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
         END IF;
-    END LOOP;
+    END IF;
     RETURN result;
-EXCEPTION WHEN data_exception OR program_limit_exceeded THEN
-    RETURN NULL;
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
-    'Internal: converts text to timestamptz, or returns NULL if it is not valid. Warns about an ambiguous date';
+    'Internal: converts text to timestamptz, or returns NULL if it is not valid. Rejects an ambiguous date or time';
 
 -- An import reads a query that the user has written, whose columns can have any names and types. This function returns
 -- the text of a query that wraps it, and converts its columns, by position, to the given names and types:
@@ -86,7 +95,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_import_timestamptz(text) IS
 -- The column invalid is NULL, or says which of the row's values cannot be converted.
 -- 1. Find the type and collation of each column, without reading any row.
 -- 2. Choose each column's conversion: a plain cast, or idempotency_import_TYPE() if a value could be invalid.
--- 3. Warn about a column whose meaning the conversion may change: an identifier that did not compare like text, or a
+-- 3. Reject a column whose meaning the conversion may change: an identifier that did not compare like text, or a
 --    time without a zone.
 --
 -- A value could be invalid if its type has no cast to the target, or is one of those listed, whose cast can fail or
@@ -117,8 +126,6 @@ DECLARE
     -- The branches of the CASE for the column invalid. A CASE needs at least one.
     checks text := 'WHEN false THEN NULL';
 BEGIN
-    PERFORM set_config('idempotency_import.has_warned', '', true);
-
     -- COALESCE reduces a domain to its base type. The outer join yields a row without running the query.
     SELECT string_agg(format('pg_catalog.pg_typeof(COALESCE(q.%s, NULL))', n), ', '),
            string_agg(format('pg_catalog.to_regcollation(pg_catalog.pg_collation_for(q.%s::pg_catalog.text))', n), ', ')
@@ -137,17 +144,19 @@ BEGIN
             expression := expression || ' COLLATE pg_catalog."C"';
             IF source_types[i] <> ALL ('{text,varchar,name,int2,int4,int8}'::regtype[])
                AND NOT EXISTS (SELECT FROM pg_enum AS e WHERE e.enumtypid = source_types[i]) THEN
-                RAISE WARNING '% is imported from type %, which does not compare like text', names[i], source_types[i]
-                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
-                                   'would run again.',
-                          HINT = 'Convert the value to text in the same way in this query and in your calls, as in '
-                                 'key::uuid::text or lower(key).';
+                RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
+                    MESSAGE = format('%s is imported from type %s, which does not compare like text', names[i],
+                                     source_types[i]),
+                    DETAIL = 'A retry that spells the value differently, for example in upper case, would run again.',
+                    HINT = 'Convert the value in the same way in this query and in your calls, as in '
+                           || CASE WHEN source_types[i]::text ~ 'citext$' THEN 'lower(key::text).'
+                                   ELSE format('key::%s::text.', format_type(source_types[i], -1)) END;
             ELSIF EXISTS (SELECT FROM pg_collation AS c WHERE c.oid = collations[i] AND NOT c.collisdeterministic) THEN
-                RAISE WARNING '% is imported from a column with a nondeterministic collation', names[i]
-                    USING DETAIL = 'A retry that spells the value differently, for example in upper case, '
-                                   'would run again.',
-                          HINT = 'Normalize the value in the same way in this query and in your calls, as in '
-                                 'lower(key) COLLATE "C".';
+                RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
+                    MESSAGE = format('%s is imported from a column with a nondeterministic collation', names[i]),
+                    DETAIL = 'A retry that spells the value differently, for example in upper case, would run again.',
+                    HINT = 'Convert the value in the same way in this query and in your calls, as in '
+                           'lower(key) COLLATE "C".';
             END IF;
         -- A conversion that can fail goes through text, so that an invalid value is reported instead of raising an
         -- error. Other casts, such as from hstore to jsonb, are applied directly.
@@ -169,10 +178,11 @@ BEGIN
            -- Test each month, because a time zone may differ from UTC only in summer.
            AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
                         WHERE date_part('timezone', t) <> 0) THEN
-            RAISE WARNING '% is imported from type %, so a time zone is assumed', names[i], source_types[i]
-                USING DETAIL = format('The values are read as times in the session''s zone, %s. If they are in '
-                                      'another zone, records can be purged early.', current_setting('TimeZone')),
-                      HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
+            RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
+                MESSAGE = format('%s is imported from type %s, which has no time zone', names[i], source_types[i]),
+                DETAIL = format('The values would be read as times in the session''s zone, %s.',
+                                current_setting('TimeZone')),
+                HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';
         END IF;
         columns := columns || format('%s AS %s', expression, names[i]);
     END LOOP;
@@ -181,4 +191,4 @@ END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_import_source(text, text, text[], text[]) IS
     'Internal: wraps the query of an import so that it returns the given columns, plus a column that names any value '
-    'that could not be converted. Warns about identity columns that do not compare like text, and times without a zone';
+    'that could not be converted. Rejects identity columns that do not compare like text, and times without a zone';

@@ -23,7 +23,7 @@ session owner
 step o_begin { BEGIN; }
 step o_one_snapshot { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS one; }
 step o_stop { ALTER TABLE processed_message ADD CONSTRAINT s_has_moved CHECK (subscriber <> 's') NOT VALID; }
-step o_import { SELECT import_messages('s', $$SELECT message_id, processed_at FROM processed_message WHERE subscriber = 's'$$); }
+step o_import { SELECT import_messages('s', $$SELECT message_id::text, processed_at FROM processed_message WHERE subscriber = 's'$$); }
 step o_commit { COMMIT; }
 step o_rename { SELECT rename_subscriber('s', 'new'); }
 

@@ -1,7 +1,7 @@
 -- import_all_requests(), and source columns that cannot be converted or do not compare like text.
 \i tests/regress/helpers/start.psql
 CREATE TABLE old_key AS
-SELECT 's' AS scope, 'k' || n AS key, n::text AS request, '{"total": 1.50}' AS response, '201' AS status, '2025-01-01' AS at
+SELECT 's' AS scope, 'k' || n AS key, n::text AS request, '{"total": 1.50}' AS response, '201' AS status, '2025-01-01 00:00-08' AS at
   FROM generate_series(1, 25) AS n;
 UPDATE old_key SET request = NULL, response = 'null' WHERE key = 'k1';
 UPDATE old_key SET response = NULL WHERE key = 'k2';
@@ -42,7 +42,7 @@ CALL import_all_requests('bad:v1', 'TABLE old_key', 1);
 SELECT import_requests('bad:v1', 'TABLE old_key');
 SELECT count(*) FROM idempotency_record WHERE operation = 'bad:v1';
 
--- Identity columns that do not compare like text cause a warning, unless the query converts them.
+-- Identity columns that do not compare like text cause an error, unless the query converts them.
 CREATE DOMAIN order_key AS uuid;
 CREATE DOMAIN tenant AS varchar(10);
 CREATE TABLE typed AS SELECT 's'::char(5) AS scope, 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'::order_key AS key, now() AS at;
@@ -52,7 +52,7 @@ CALL import_all_requests('typed:v1', $$SELECT scope, key, NULL, '1', 200, at FRO
 SELECT import_requests('typed:v2', $$SELECT scope::tenant, key, NULL, '1', 200, at FROM typed$$);
 SELECT import_requests('typed:v3', $$SELECT 7, key::text, NULL, '1', 200, at FROM typed$$);
 SELECT import_messages('typed', 'SELECT key, at FROM typed');
-SELECT replayed FROM run_sql_once('s', 'typed:v1', 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'::uuid::text, '{}', 'SELECT 1/0');
+SELECT replayed FROM run_sql_once('7', 'typed:v3', 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'::uuid::text, '{}', 'SELECT 1/0');
 
 -- A status of 201.0 is a whole number. A fraction is a conflict, and is not rounded.
 SELECT import_requests('cast:v1', $$SELECT 's', 'k', NULL, '1', '201.0'::jsonb, now()$$);
