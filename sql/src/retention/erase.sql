@@ -7,10 +7,9 @@
 -- the scope as an account number, if it is one. For each record table that can hold such records, the function:
 --
 -- 1. erases the finished records;
--- 2. in idempotency_record, also erases the attempts that never called the provider, and the history of erased
---    attempts;
+-- 2. in idempotency_record, also erases the stalled attempts that need no verdict, and the history of erased attempts;
 -- 3. fails if the table was rewritten after the transaction's snapshot, because that hides its records;
--- 4. reports any unfinished record that is left: as a warning for a scope, and as an error for a single request.
+-- 4. reports any unfinished record that is left: as an error, or for a scope's running requests as a warning.
 --
 -- The statements are built from the fragments of idempotency_record_tables(), in which $1 to $4 are this function's
 -- arguments. $5 is the current time. Only idempotency_record has attempts, so step 3 also checks the history only for
@@ -36,9 +35,12 @@ DECLARE
     record_state pg_catalog.text;
     is_selected pg_catalog.text;
     is_erasable pg_catalog.text;
+    -- The operations that have "reconcile": false.
+    unreconciled pg_catalog.text[];
     forgotten pg_catalog.int8 := 0;
     changed pg_catalog.int8;
-    has_unfinished pg_catalog.bool;
+    -- NULL if no record is unfinished.
+    has_stalled pg_catalog.bool;
 BEGIN
     -- A scope can have records in every table. A request is in the table of its built-in operation or, if the
     -- operation is not built in, in idempotency_record, whose built_in is NULL.
@@ -68,18 +70,24 @@ BEGIN
         forgotten := forgotten + changed;
 
         IF has_attempts THEN
-            -- Step 2. These attempts are released, which the lease -infinity marks, have no checkpoint, and every run
+            -- Step 2. An attempt needs no verdict if its operation is never reconciled, or if it never called the
+            -- provider. Such an attempt is released, which the lease -infinity marks, has no checkpoint, and every run
             -- has ended with release_attempt(). The attempt number also counts the runs, in case the history was
             -- truncated.
+            EXECUTE format('SELECT array_agg(operation) FROM %s.operation_contract WHERE NOT reconcile', schema)
+               INTO unreconciled;
             EXECUTE format($$
                 UPDATE %s AS r SET %s, lease_until = NULL, completed_at = $5
-                 WHERE %s AND r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
-                   AND (SELECT count(*) FILTER (WHERE h.event = 'released')
-                               >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
-                          FROM %s.idempotency_attempt_history AS h
-                         WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key)
+                 WHERE %s AND (
+                       r.operation = ANY ($6) AND r.attempt IS NOT NULL
+                       AND (r.state = 'unknown' OR r.state = 'pending' AND r.lease_until <= $5)
+                    OR r.state = 'pending' AND r.lease_until = '-infinity' AND r.recovery_point IS NULL
+                       AND (SELECT count(*) FILTER (WHERE h.event = 'released')
+                                   >= GREATEST(r.attempt, count(*) FILTER (WHERE h.event IN ('begun', 'taken_over')))
+                              FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = $1 AND h.operation = r.operation AND h.request_key = r.request_key))
                 $$, target, records.mark_gone, is_selected, schema)
-              USING scope, account_id, operation, request_key, clock_timestamp();
+              USING scope, account_id, operation, request_key, clock_timestamp(), unreconciled;
             GET DIAGNOSTICS changed = ROW_COUNT;
             forgotten := forgotten + changed;
             -- is_selected also works on the history table, whose key columns have the same names.
@@ -107,18 +115,23 @@ BEGIN
                 HINT = 'Retry the transaction.';
         END IF;
 
-        -- Step 4. For SQLSTATE 01000, idempotency_raise() only warns.
+        -- Step 4. A running request may be the caller itself, as in a route that deletes its user, which could never
+        -- finish if this call failed. It is a reservation of this transaction, or an attempt with a valid lease.
         EXECUTE format($$
-            SELECT EXISTS (SELECT 1 FROM %s AS r WHERE %s AND %s <> ALL ('{completed,refused,abandoned,gone}'))
-            $$, target, is_selected, record_state)
-           INTO has_unfinished USING scope, account_id, operation, request_key;
-        IF has_unfinished THEN
+            SELECT bool_or(%s) FROM %s AS r WHERE %s AND %s <> ALL ('{completed,refused,abandoned,gone}')
+            $$, CASE WHEN has_attempts
+                     THEN $$r.attempt IS NOT NULL AND (r.state = 'pending' AND r.lease_until > $5) IS NOT TRUE$$
+                     ELSE 'false' END, target, is_selected, record_state)
+           INTO has_stalled USING scope, account_id, operation, request_key, clock_timestamp();
+        IF has_stalled IS NOT NULL THEN
             EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
-              USING CASE WHEN operation IS NULL THEN '01000' ELSE '55000' END,
-                    CASE WHEN operation IS NULL THEN 'requests that are not finished were not erased'
-                         ELSE 'request is not finished' END,
-                    'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
-                    'reconcile_attempt() with verdict completed or refused.',
+              USING CASE WHEN operation IS NULL AND NOT has_stalled THEN '01000' ELSE '55000' END,
+                    CASE WHEN operation IS NOT NULL THEN 'request is not finished'
+                         WHEN has_stalled THEN 'the scope has attempts that are not finished'
+                         ELSE 'requests that are not finished were not erased' END,
+                    concat(CASE WHEN operation IS NULL THEN 'The view idempotency_keys lists them. ' END,
+                           'Finish the request, then retry. For an attempt, ask the provider for the outcome, and use '
+                           'reconcile_attempt() with verdict completed or refused.'),
                     'idempotency_wrong_state';
         END IF;
     END LOOP;
@@ -134,7 +147,7 @@ AS 'MODULE_PATHNAME', 'idempotency_forget_scope_0_1';
 COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
     'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
     'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
-    '40001 table rewritten, 42501 scope not granted';
+    '40001 table rewritten, 42501 scope not granted, 55000 an attempt needs a verdict';
 
 CREATE FUNCTION @extschema@.forget_request(
     scope text,

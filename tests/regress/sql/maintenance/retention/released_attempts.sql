@@ -24,6 +24,7 @@ SELECT k, a.result, a.code
   FROM unnest('{old,checkpoint,retried,taken over,no history}'::text[]) AS k,
        t.attempt(format($$SELECT forget_request('s', 'sync:v1', %L)$$, k)) AS a;
 SELECT forget_scope('s');
+SELECT forget_request('s', 'sync:v1', 'recent');
 SELECT request_key, state, request, provider_key IS NOT NULL AS has_key,
        EXISTS (SELECT FROM idempotency_attempt_history AS h WHERE h.request_key = r.request_key) AS has_history
   FROM idempotency_record AS r ORDER BY request_key;
