@@ -9,7 +9,7 @@ SELECT state FROM fail_attempt('s', 'charge:v1', 'unknown', :'token');
 
 -- A role with only read access gets the explanation. The regular expression hides the time at which the lease ended.
 CREATE ROLE idempotency_test_reader;
-SELECT FROM grant_idempotency('idempotency_test_reader', 'read', scopes => '{s}');
+SELECT FROM grant_idempotency('idempotency_test_reader', 'read', scopes => '{*}');
 SET ROLE idempotency_test_reader;
 SELECT regexp_replace(line, ' at [^;]*?\. ', ' at (time). ') AS line FROM explain_request('s', 'charge:v1', 'expired') AS line;
 SELECT line FROM explain_request('s', 'charge:v1', 'unknown') AS line;
