@@ -323,7 +323,7 @@ BEGIN
            AND EXISTS (SELECT FROM generate_series(now() - interval '1 year', now(), '1 month') AS t
                         WHERE date_part('timezone', t) <> 0) THEN
             RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
-                MESSAGE = format('%s is imported from type %s, which has no time zone', names[i], source_types[i]),
+                MESSAGE = format('%s is imported from type %s, so its zone is unknown', names[i], source_types[i]),
                 DETAIL = format('The values would be read as times in the session''s zone, %s.',
                                 current_setting('TimeZone')),
                 HINT = 'Name the zone in this query, as in created_at::timestamp AT TIME ZONE ''UTC''.';

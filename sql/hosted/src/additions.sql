@@ -73,13 +73,12 @@ RETURN CASE WHEN @extschema@.idempotency_may_have_policies(accounts)
             THEN @extschema@.idempotency_check_policies(account_id) ELSE false END;
 
 -- Whether the tables may have a deferrable trigger that runs as the owner. The function is volatile, so that it gets a
--- new snapshot, which it cannot above READ COMMITTED. A change of a partition would not invalidate the plan.
+-- new snapshot, which it cannot above READ COMMITTED.
 CREATE FUNCTION @extschema@.idempotency_find_deferrable(relations regclass[]) RETURNS bool
 LANGUAGE plpgsql AS $$
 BEGIN
     RETURN current_setting('server_version_num')::int4 >= 180000 AND (
         current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
-        OR EXISTS (SELECT FROM pg_class AS c WHERE c.oid = ANY (relations) AND c.relkind = 'p')
         OR EXISTS (SELECT FROM pg_trigger AS t
                     WHERE t.tgrelid = ANY (relations) AND t.tgdeferrable AND NOT t.tgisinternal
                       AND t.tgfoid NOT IN ('idempotency_require_finished'::regproc,
@@ -101,12 +100,10 @@ DECLARE
     unsafe record;
 BEGIN
     SELECT t.tgname, t.tgrelid::regclass AS relation, f.pronamespace::regnamespace AS namespace, f.proname INTO unsafe
-      FROM unnest(relations) AS root LEFT JOIN pg_partition_tree(root) AS p ON true
-      JOIN pg_trigger AS t ON t.tgrelid = COALESCE(p.relid, root)
-      JOIN pg_proc AS f ON f.oid = t.tgfoid
+      FROM pg_trigger AS t JOIN pg_proc AS f ON f.oid = t.tgfoid
      -- In tgtype, the bit 16 means UPDATE.
-     WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgenabled <> 'D'
-       AND (root <> 'account'::regclass OR t.tgtype & 16 <> 0)
+     WHERE t.tgrelid = ANY (relations) AND t.tgdeferrable AND NOT t.tgisinternal AND t.tgenabled <> 'D'
+       AND (t.tgrelid <> 'account'::regclass OR t.tgtype & 16 <> 0)
        AND NOT EXISTS (SELECT FROM unnest(f.proconfig) AS setting WHERE starts_with(setting, 'search_path='));
     IF FOUND AND pg_has_role(to_regrole(quote_ident(idempotency_session_role())), quote_ident(current_user)::regrole,
                              'MEMBER') IS NOT TRUE THEN
