@@ -1,5 +1,6 @@
 """Serves one handler, and optionally an error handler, with each adapter in transaction mode."""
 
+import re
 from uuid import uuid4
 
 import django_support
@@ -31,13 +32,24 @@ class Writer:
         self.forbidden, self.session = forbidden, session
         self.connection = session or connection
 
-    def commit(self, sql):
+    def commit(self, sql, **values):
+        """Returns the first value of the result, if there is one. The statement names a parameter as `:name`."""
         if self.session:
-            self.session.execute(text(sql))
+            result = self.session.execute(text(sql), values)
+            value = result.scalar() if result.returns_rows else None
             self.session.commit()
-        else:
-            with connection.cursor() as cursor:
-                cursor.execute(sql)
+            return value
+        with connection.cursor() as cursor:
+            cursor.execute(re.sub(r":(\w+)", r"%(\1)s", sql) if values else sql, values or None)
+            return cursor.fetchone()[0] if cursor.description else None
+
+    def copy(self, item):
+        """Commits a row with COPY, which only the driver sees."""
+        raw = self.session.connection().connection.driver_connection if self.session else connection
+        with raw.cursor() as cursor, cursor.copy("COPY entry (item) FROM STDIN") as copy:
+            copy.write_row([item])
+        if self.session:
+            self.session.commit()
 
     def notify(self, name):
         """Commits only a callback, which notes the name in `events`."""

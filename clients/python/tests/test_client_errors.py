@@ -85,6 +85,40 @@ def test_unseen_write_after_a_statement_that_finds_no_row(adapter, database):
     compare(database, adapter(handler), 403, "a")
 
 
+@only([*DJANGO, "flask", "fastapi"])
+@endings
+@pytest.mark.parametrize("order", [1, -1], ids=["copy last", "copy first"])
+def test_copy_into_a_table_in_which_a_statement_finds_no_row(adapter, database, ending, order):
+    def handler(writer):
+        for step in [lambda: writer.commit("DELETE FROM entry WHERE false"), lambda: writer.copy("a")][::order]:
+            step()
+        return forbidding(ending)(writer)
+
+    compare(database, adapter(handler), 403, "a")
+
+
+def test_insert_of_an_earlier_request_is_no_write(adapter, database):
+    """The server's counters still include it."""
+    handlers = [forbidding("returned", NO_ROWS)] * 2 + [forbidding("returned", WRITE)]
+    send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()
+    assert [send(each).status_code for each in (new_key(), key, key)] == [403] * 3
+    assert not handlers
+
+
+@only(["flask"])
+def test_copy_into_a_table_whose_rows_the_role_cannot_read(adapter, database):
+    def handler(writer):
+        writer.commit("INSERT INTO inbox SELECT 'a' WHERE false")
+        with writer.session.connection().connection.cursor().copy("COPY inbox FROM STDIN") as copy:
+            copy.write_row(["a"])
+        writer.session.commit()
+        return 403
+
+    database.execute("CREATE TABLE inbox (item text); GRANT INSERT ON inbox TO shop")
+    assert adapter(handler)(new_key()).status_code == 403
+    assert database.execute("SELECT item FROM inbox").fetchall() == [("a",)]
+
+
 @only(DJANGO)
 @endings
 def test_atomic_requests(adapter, database, monkeypatch, request, ending):
