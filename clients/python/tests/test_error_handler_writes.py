@@ -1,12 +1,18 @@
-"""An error handler's write survives every response, and the handler's writes stay only with a 4xx."""
+"""An error handler's write survives every response. The handler's stay with a 4xx, or if that needs them to."""
 
+import django_support
 import fastapi
 import pg_idempotency
 import pytest
-from adapter_support import DJANGO, only
-from comparison import Entry, add, compare, engine, events, new_key, reason, rows
+from adapter_support import DJANGO, Writer, django_view, only
+from comparison import Entry, add, compare, engine, events, new_key, reason, rows, run
 from django.conf import settings
+from django.db import transaction
+from django.http import HttpResponse
+from rest_framework import exceptions
+from rest_framework.views import APIView
 from rules_support import fastapi_app, flask_app, send_to
+from sqlalchemy import NullPool, create_engine
 from sqlalchemy.orm import Session
 from werkzeug.exceptions import Forbidden
 
@@ -70,14 +76,69 @@ def test_own_exception_with_an_audit_row_does_not_hide_the_loss(adapter, databas
     assert rows(database) == ["log"]
 
 
-def test_write_that_cannot_run_again_is_logged(adapter, database, logged):
+def test_write_that_fails_when_it_runs_again_is_an_error(adapter, database, logged):
     def on_error(writer):
         writer.commit("INSERT INTO entry (item) VALUES ((SELECT 'log' FROM entry WHERE item = 'a'))")
         return 502
 
-    assert adapter(forbidding, on_error)(new_key()).status_code == 502
+    assert reason(adapter(forbidding, on_error)(new_key())) == CONFIGURATION
     assert rows(database) == []
     assert logged("an error handler's writes are lost")
+
+
+LOG = "INSERT INTO entry (item) VALUES ('log')"
+DETAIL = "INSERT INTO entry (item) VALUES (concat('of ', CAST(:id AS int)))"
+ID_SOURCES = {
+    "returning": lambda writer: writer.commit(f"{LOG} RETURNING id"),
+    "query": lambda writer: writer.commit(LOG) or writer.commit("SELECT id FROM entry WHERE item = 'log'"),
+}
+
+
+def relating(status, source="returning"):
+    return lambda writer: writer.commit(DETAIL, id=ID_SOURCES[source](writer)) or status
+
+
+def detail(database):
+    return database.execute("SELECT 'of ' || id FROM entry WHERE item = 'log'").fetchone()[0]
+
+
+@pytest.mark.parametrize("source", ID_SOURCES)
+@pytest.mark.parametrize("status", [403, 408, 502])
+def test_related_rows_commit_with_the_request(adapter, database, status, source):
+    send, key = adapter(forbidding, relating(status, source)), new_key()
+    first, retry = send(key), send(key)
+    assert rows(database) == ["a", "log", detail(database)]
+    assert (first.status_code, retry.status_code, events) == (status, status, ["a"])
+    assert "idempotent-replayed" in retry.headers
+
+
+def test_related_rows_commit_with_a_response_that_counts_as_a_failure(adapter, database):
+    assert adapter(forbidding, relating(200), is_failure=lambda _: True)(new_key()).status_code == 200
+    assert rows(database) == ["a", "log", detail(database)]
+
+
+def test_related_rows_of_a_transient_status_are_an_error(adapter, database):
+    assert reason(adapter(forbidding, relating(423), operation="picky:v1")(new_key())) == CONFIGURATION
+    assert rows(database) == []
+
+
+def test_unrelated_rows_survive_a_rollback_alone(adapter, database):
+    def on_error(writer):
+        name = writer.commit("SELECT 'log'")
+        writer.commit("INSERT INTO entry (item) VALUES (:name) RETURNING item", name=name)
+        writer.commit("INSERT INTO entry (item) VALUES (:name) RETURNING id", name=f"{name} again")
+        writer.commit("INSERT INTO entry (item) VALUES ('more')")
+        return 502
+
+    assert adapter(forbidding, on_error)(new_key()).status_code == 502
+    assert rows(database) == ["log", "log again", "more"]
+
+
+@only(list(DJANGO)[1:])
+def test_related_rows_commit_with_atomic_requests(adapter, database, monkeypatch):
+    monkeypatch.setitem(settings.DATABASES["default"], "ATOMIC_REQUESTS", True)
+    assert adapter(crashing, relating(502))(new_key()).status_code == 502
+    assert rows(database) == ["a", "log", detail(database)]
 
 
 def test_write_does_not_run_again_if_the_exception_names_a_transient_status(adapter, database):
@@ -115,6 +176,20 @@ def test_callback_with_atomic_requests_is_no_work_of_the_view(adapter, monkeypat
     assert (send(new_key()).status_code, events) == (403, ["log"])
 
 
+@pytest.mark.parametrize("error", [LookupError, exceptions.PermissionDenied])
+def test_audit_row_survives_in_a_block_around_a_rest_framework_view(database, error):
+    class View(APIView):
+        post = staticmethod(django_view(forbidding, error()))
+
+        def get_exception_handler(self):
+            return lambda *_: HttpResponse(status=auditing(500)(Writer(None)))
+
+    send = django_support.sender(transaction.atomic(View.as_view()))
+    for headers, expected in ({}, ["a", "log"]), (new_key(), ["log"]):
+        outcome = run(database, send, headers)
+        assert (outcome.status, outcome.rows, outcome.events) == (500, expected, expected)
+
+
 def committing_then_forbidding(session):
     add(session)
     session.commit()
@@ -137,6 +212,29 @@ def test_teardown_commits_the_audit_rows_after_a_server_error(database, flushes)
     app.register_error_handler(Forbidden, on_error)
     assert send_to(app)(new_key()).status_code == 502
     assert rows(database) == ["log 1", "log 2 %"]
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_teardown_commits_related_rows_after_a_server_error(database, driver):
+    def on_error(_):
+        app.session.add(log := Entry(item="log"))
+        app.session.flush()
+        app.session.add(Entry(item=f"of {log.id}"))
+        return "", 502
+
+    database.execute("DELETE FROM entry")
+    bind = create_engine(f"postgresql+{driver}://shop@", poolclass=NullPool)
+    app = flask_app(committing_then_forbidding, commits_later=True, bind=bind)
+    app.register_error_handler(Forbidden, on_error)
+    assert send_to(app)(new_key()).status_code == 502
+    assert rows(database) == ["a", "log", detail(database)]
+
+
+def test_teardown_commits_the_audit_row_after_a_transient_status(database):
+    database.execute("DELETE FROM entry")
+    app = flask_app(committing_then_forbidding, commits_later=True, operation="picky:v1")
+    app.register_error_handler(Forbidden, lambda _: app.session.add(Entry(item="log")) or ("", 423))
+    assert (send_to(app)(new_key()).status_code, rows(database)) == (423, ["log"])
 
 
 def test_second_session_in_autocommit_mode_does_not_wait_for_the_request(database):
