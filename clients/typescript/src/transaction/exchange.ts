@@ -14,6 +14,8 @@ export interface Exchange<Request> extends Incoming<Request> {
    * the framework chooses, and sends the result instead if there is one.
    */
   reviewErrorStatus?: (status: number, log?: Log) => HttpResponse | undefined;
+  /** Whether those writes would have stayed with a 4xx. */
+  hasLostCommits?: boolean;
   /**
    * Calls `listener` with the status that the framework chooses for the error that `serve` is about to throw, or without
    * one if that is not visible.
