@@ -3,11 +3,14 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { afterCommit, transactionalPool } from 'pg-idempotency';
 import { mergeMap } from 'rxjs';
+import { httpError, inTransaction } from '../comparison/queries.js';
 import { insert, newPool, select, until } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { gate, NAMES_ATTEMPT, pool, route, wrapper } from './support.js';
 
 const key = 'k';
+const BLOCKED =
+  "SELECT count(*)::int FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
 const read = (client = pool) => client.query('SELECT 1');
 const create = ({ write, respond }) => write('a').then(() => void respond(201));
 const plugin = (register) => Object.assign(async (app) => void register(app), { [Symbol.for('skip-override')]: true });
@@ -44,6 +47,34 @@ for (const framework of FRAMEWORKS) {
         assert.deepEqual([await select('SELECT balance FROM wallets WHERE customer = $1', customer), logged], [20, []]);
       });
     }
+
+    test('requests with different keys count a wrong code in one row, and end in a 4xx', async () => {
+      const small = newPool({ max: 4 });
+      const shared = transactionalPool(small);
+      const endings = Array.from({ length: 12 }, (_, n) => ['thrown', 'sent', 'server error'][n % 3]);
+      async function guess({ customer, respond }) {
+        await shared.query('UPDATE wallets SET balance = balance + 1 WHERE customer = $1', [customer]);
+        const ending = endings.pop();
+        if (ending === 'thrown') throw framework === 'fetch' ? new Response(null, { status: 403 }) : httpError(403);
+        respond(ending === 'sent' ? 403 : 500);
+      }
+      const onError = () => shared.query(insert(customer, 'audit'));
+      const { send, customer, logged, rows } = await route(framework, guess, { pool: shared }, { onError });
+      await pool.query('INSERT INTO wallets VALUES ($1, 0)', [customer]);
+      const keys = endings.map((_, n) => `k${n}`);
+      let sending;
+      await inTransaction(pool, async (blocker) => {
+        await blocker.query('SELECT FROM wallets WHERE customer = $1 FOR UPDATE', [customer]);
+        sending = Promise.all(keys.map((key) => send({ key })));
+        // Every connection now waits for the row, and the other requests wait for a connection.
+        await until(async () => small.waitingCount === 8 && (await select(BLOCKED)) === 4);
+      });
+      const statuses = (await sending).map(({ status }) => status);
+      assert.deepEqual(statuses.toSorted(), [...Array(8).fill(403), ...Array(4).fill(500)]);
+      for (const key of keys.filter((_, n) => statuses[n] === 403)) assert.ok((await send({ key })).replayed);
+      assert.equal(await select('SELECT balance FROM wallets WHERE customer = $1', customer), 8);
+      assert.deepEqual([(await rows()).length, logged], [framework === 'fetch' ? 0 : 4, []]);
+    });
 
     test('a read on the pool is reported', () =>
       assertReported(framework, (context) => read().then(() => create(context))));
