@@ -6,12 +6,11 @@ from dataclasses import dataclass
 import flask
 import pg_idempotency.fastapi
 import pytest
-from comparison import engine, new_key, reason, rows
+from comparison import engine, new_key, rows
 from fastapi import FastAPI, WebSocket
 from fastapi.responses import Response
 from pg_idempotency import ConfigurationError
 from router_support import (
-    CONFIGURATION_ERROR,
     FORBIDDEN,
     KEY_MISSING,
     MODES,
@@ -156,18 +155,22 @@ def match_or_none(subject):
 
 
 @modes
-def test_truthy_result_of_exempt_fails_only_a_request_with_a_key(shop, mode, logged):
-    shop.serve({"mode": mode, "exempt": match_or_none})
-    assert reason(shop.send("POST", "/free", new_key())) == CONFIGURATION_ERROR
-    assert shop.runs == 0
-    assert shop.operations() == []
-    assert logged("exempt returned a value of type Match")
-    assert shop.twice(path="/free", headers={}) == RAN_TWICE
+def test_truthy_result_of_exempt_fails_a_flask_request(database, mode, caplog):
+    (shop := FlaskShop(database)).serve({"mode": mode, "exempt": match_or_none})
+    assert [shop.send("POST", "/free", headers).status_code for headers in (new_key(), {})] == [500, 500]
+    assert (shop.runs, shop.operations()) == (0, [])
+    assert "exempt returned a value of type Match" in caplog.text
+
+
+@modes
+def test_truthy_result_of_exempt_fails_the_definition_of_a_fastapi_route(database, mode):
+    with pytest.raises(ConfigurationError, match="exempt returned a value of type Match"):
+        FastApiShop(database).serve({"mode": mode, "exempt": match_or_none})
 
 
 @modes
 def test_route_is_protected_if_exempt_returns_none(shop, mode):
-    shop.serve({"mode": mode, "exempt": match_or_none})
+    shop.serve({"mode": mode, "exempt": lambda _: None})
     assert shop.twice() == REPLAYED
 
 

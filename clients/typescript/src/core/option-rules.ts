@@ -6,8 +6,8 @@ export interface Rule {
   /** Completes the sentence "The option must be". */
   expected: string;
   isValid: (value: unknown) => unknown;
-  /** What selects the default, unless `null` and `undefined` both do. */
-  unset?: 'undefined' | 'omitted' | 'never';
+  /** What selects the default, unless `undefined` does. */
+  unset?: 'omitted' | 'never';
 }
 
 /** The compiler requires a rule for each option. */
@@ -55,13 +55,8 @@ export function readOptions<Options extends object>(
   const result: Record<string, unknown> = {};
   for (const name in rules) {
     const [rule, value] = [rules[name], given[name]];
-    if (!isUnset(rule, value, name in given)) result[name] = readValue(name, value, rule, Rejection);
+    const isUnset = rule.unset ? rule.unset === 'omitted' && !(name in given) : value === undefined;
+    if (!isUnset) result[name] = readValue(name, value, rule, Rejection);
   }
   return result as Options;
-}
-
-/** Whether the value selects the option's default. `isGiven` says that the property exists. */
-function isUnset({ unset }: Rule, value: unknown, isGiven: boolean): boolean {
-  if (!unset) return value == null;
-  return unset === 'undefined' ? value === undefined : unset === 'omitted' && !isGiven;
 }

@@ -18,7 +18,6 @@ export const RULES: Rules<Options> = {
   waitTimeoutMs: {
     expected: 'a number of milliseconds that is not negative, or null',
     isValid: (value) => value === null || (typeof value === 'number' && value >= 0),
-    unset: 'undefined',
   },
   schema: when("the name of a schema, such as 'idempotency'", isName),
   durableReplays: FLAG,

@@ -41,8 +41,8 @@ def extend_initial() -> None:
             _keep_body(original, adapter.route)
         initial(view, request, *args, **kwargs)
         for adapter in reversed(adapters):
-            if selected := adapter.select(original):
-                selected.protect_handler(view, request)
+            if not adapter.is_exempt(original):
+                adapter.protect_handler(view, request)
             else:
                 note_handled(original)
                 if adapter is not adapters[0]:  # An adapter further out may hold the key.

@@ -24,6 +24,7 @@ class Adapter:
     route: Route
     protect: Callable[[Any], Any]
     """The decorator of the route's mode."""
+    is_exempt: Callable[[HttpRequest], bool] = lambda _: False
 
     def protect_handler(self, view: Any, request: Any) -> None:
         """Overrides the method that dispatch() will call, on the view instance, which serves only this request."""
@@ -34,13 +35,6 @@ class Adapter:
         if not cannot_run or route.applies(request.method, route.sent_key(name, partial(header, request), request)):
             # A partial tells the decorator that it is applied per request, so it skips the set-up for django-ninja.
             setattr(view, name, self.protect(wraps(handler)(partial(handler))))
-
-
-@dataclass(frozen=True)
-class PatternAdapter:
-    route: Route
-    select: Callable[[HttpRequest], Adapter | None]
-    """Returns None for an exempt request."""
 
 
 def exempt_handler(view: Any, request: Any) -> None:
@@ -62,7 +56,7 @@ def write_handler(view: Any, request: Any) -> Any:
     return getattr(view, name, None) if request.method not in SAFE_METHODS and name in view.http_method_names else None
 
 
-def attach(adapter: PatternAdapter, patterns: Iterable[URLPattern | URLResolver]) -> list[URLPattern | URLResolver]:
+def attach(adapter: Adapter, patterns: Iterable[URLPattern | URLResolver]) -> list[URLPattern | URLResolver]:
     """Adds the adapter to URL patterns.
 
     Returns copies, because an application can mount the patterns of one router twice.
@@ -75,7 +69,7 @@ def attach(adapter: PatternAdapter, patterns: Iterable[URLPattern | URLResolver]
     return copies
 
 
-def adapters_of(request: HttpRequest) -> list[PatternAdapter]:
+def adapters_of(request: HttpRequest) -> list[Adapter]:
     """Returns the adapters of the request's URL pattern, outermost first.
 
     The last entry of `tried` has the matching pattern and the includes that lead to it.

@@ -38,7 +38,7 @@ def has_ignored_key(request: Any, status: int) -> bool:
 def warn_unless_exempt(request: Any) -> None:
     """Warns once per view that a key was ignored, unless an adapter of the URL pattern exempts the request."""
     with best_effort("call exempt"):
-        if all(adapter.select(request) for adapter in adapters_of(request)):
+        if not any(adapter.is_exempt(request) for adapter in adapters_of(request)):
             warn_once(
                 f"{route_name(request)}: a write had an idempotency key, but nothing protects the view, so a retry "
                 "runs it again; IdempotencyMiddleware alone protects nothing, so decorate the view with @idempotent, "

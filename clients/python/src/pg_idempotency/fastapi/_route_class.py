@@ -7,7 +7,6 @@ from typing import Any
 from fastapi import Depends, FastAPI, Request, routing
 from fastapi.routing import APIRoute
 
-from .._http.exemption import unless_exempt
 from .._http.nesting import check_exemption
 from .._http.route import SAFE_METHODS, Route
 from .._support.log import warn_once
@@ -23,10 +22,8 @@ class _ProtectingRoute(APIRoute):
     """The base of the generated route classes, by which `report_uncovered` recognizes them."""
 
 
-def route_class(
-    route: Route, build: Callable[[Route], Protection], is_exempt: Callable[[APIRoute], bool] | None
-) -> type[APIRoute]:
-    """Returns an APIRoute subclass that adds the adapter from `build` to each write route that is not exempt.
+def route_class(route: Route, adapter: Protection, is_exempt: Callable[[APIRoute], bool]) -> type[APIRoute]:
+    """Returns an APIRoute subclass that adds the adapter to each write route that is not exempt.
 
     The exemption is decided for each route, because FastAPI cannot skip the dependency `scope` for one request.
     """
@@ -39,30 +36,23 @@ def route_class(
             Exchange.from_request(request).map_error(error)  # Only an adapter in transaction mode runs this early.
             raise
 
-    def with_first_dependency(route: Route) -> tuple[Callable[..., Any], Protection]:
-        """Returns a dependency that runs first and registers the route class as the outer adapter, and that adapter."""
-
-        async def defer_inner(request: Request) -> None:
-            nesting = Nesting.from_request(request)
-            nesting.outermost, nesting.class_options = nesting.outermost or route, route
-
-        first_dependencies.append(defer_inner)
-        return defer_inner, build(route)
+    async def defer_inner(request: Request) -> None:
+        """The first dependency of a protected route. Registers the route class as the outer adapter."""
+        nesting = Nesting.from_request(request)
+        nesting.outermost, nesting.class_options = nesting.outermost or route, route
 
     adapters.add(exempt)
-    first_dependencies = [exempt]
-    select = unless_exempt(is_exempt, "route", route, with_first_dependency)
 
     class IdempotentRoute(_ProtectingRoute):
         def __init__(self, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
             """Builds the route once for `exempt` to inspect, and again with the adapter or the exemption."""
             super().__init__(path, endpoint, **options)
             # In older releases, include_router creates each route again, with its dependencies and a longer path.
-            is_decided = any(getattr(each, "dependency", None) in first_dependencies for each in self.dependencies)
+            is_decided = any(getattr(each, "dependency", None) in (exempt, defer_inner) for each in self.dependencies)
             if is_decided or not _write_methods(self):
                 return
-            first, adapter = select(self) or (exempt, None)
-            if adapter:
+            first = exempt if is_exempt(self) else defer_inner
+            if first is defer_inner:
                 endpoint = adapter(endpoint) if route.mode == "attempt" else with_last_dependency(endpoint, adapter)
                 # `_run_inner` is added only if the route has its own adapter. Around a dependency with yield,
                 # contextlib sets an attribute of the handler's exception, which fails if that is a frozen dataclass.

@@ -17,8 +17,8 @@ from ._nesting import dispatch_exempt
 
 class Adapter(NamedTuple):
     target: Flask | Blueprint
-    select: Callable[[Request], Callable[..., Any] | None]
-    """Returns the function that runs the view, or None for an exempt request."""
+    run_view: Callable[..., Any]
+    is_exempt: Callable[[Request], bool]
 
 
 def enclose(adapter: Adapter) -> None:
@@ -49,7 +49,7 @@ def _adapters(app: Any) -> list[Adapter]:
                 for adapter in adapters:
                     # Not "is", because the target can be the proxy current_app.
                     if adapter.target == target:
-                        call = partial(adapter.select(request) or dispatch_exempt, call)
+                        call = partial(dispatch_exempt if adapter.is_exempt(request) else adapter.run_view, call)
         return call()
 
     app.dispatch_request = dispatch_request
