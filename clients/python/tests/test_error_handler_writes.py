@@ -7,8 +7,9 @@ import pytest
 from adapter_support import DJANGO, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows, run
 from django.conf import settings
-from django.db import transaction
+from django.db import connection, transaction
 from django.http import HttpResponse
+from psycopg.types.json import Jsonb
 from rest_framework import exceptions
 from rest_framework.views import APIView
 from rules_support import fastapi_app, flask_app, send_to
@@ -248,3 +249,18 @@ def test_second_session_in_autocommit_mode_does_not_wait_for_the_request(databas
     app.add_exception_handler(403, on_error)
     assert send_to(app)(new_key()).status_code == 502
     assert rows(database) == ["a"]
+
+
+@only(["django"])
+@pytest.mark.parametrize("is_related", [False, True])
+def test_rows_of_the_django_orm(adapter, database, is_related):
+    def on_error(_):
+        log = django_support.add("log")
+        assert "log" in [each.item for each in type(log).objects.filter(item="log").iterator()]
+        with connection.cursor() as cursor:
+            details = Jsonb({"text": "." * 50, "of": log.pk if is_related else None})
+            cursor.execute("INSERT INTO entry (item) VALUES (concat('of ', %s ->> 'of'))", [details])
+        return 502
+
+    assert adapter(forbidding, on_error)(new_key()).status_code == 502
+    assert rows(database) == (["a", "log", detail(database)] if is_related else ["log", "of "])
