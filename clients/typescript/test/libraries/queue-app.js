@@ -23,7 +23,7 @@ for (const fault of faults) {
   const request = new Request('http://localhost/', { method: 'POST', headers: { 'idempotency-key': 'k', fault } });
   await order(request).then(
     ({ status, headers }) => console.log(`${status} ${headers.has('idempotent-replayed')}`),
-    (error) => console.log(error.message),
+    (error) => console.log(error.cause.message),
   );
 }
 await queue.release();
