@@ -5,18 +5,21 @@ use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
 use crate::pg::{compat, syscache};
 use core::cell::Cell;
-use core::ffi::c_void;
-use core::ptr::null_mut;
+use core::ffi::{c_void, CStr};
+use core::iter::successors;
+use core::ptr::{self, null_mut};
 use pgrx::pg_sys;
+use pgrx::pg_sys::NodeTag::{T_Aggref, T_GroupingFunc, T_Param, T_SubPlan, T_Var, T_WindowFunc};
 
 /// Where a call is evaluated. The pointers are only compared.
 #[derive(Clone, Copy)]
 struct CallSite {
     /// The command ID and the snapshot of the calling statement.
     statement: (pg_sys::CommandId, pg_sys::Snapshot),
-    /// The executor's memory. The recheck of a concurrently changed row (EvalPlanQual) has a separate executor.
-    executor: pg_sys::MemoryContext,
-    expression: *mut pg_sys::FmgrInfo,
+    /// The memory in which the call was prepared, usually that of the executor.
+    memory: pg_sys::MemoryContext,
+    /// The call's node in the plan.
+    expression: *mut pg_sys::Node,
 }
 
 thread_local! {
@@ -30,11 +33,11 @@ impl CallSite {
         // SAFETY: the active snapshot is valid if one is set, and PostgreSQL sets `flinfo` for every call from SQL.
         unsafe {
             let snapshot = pg_sys::ActiveSnapshotSet().then(|| pg_sys::GetActiveSnapshot())?;
-            let expression = (*call.fcinfo).flinfo;
+            let function = &*(*call.fcinfo).flinfo;
             Some(CallSite {
                 statement: ((*snapshot).curcid, snapshot),
-                executor: (*expression).fn_mcxt,
-                expression,
+                memory: function.fn_mcxt,
+                expression: function.fn_expr,
             })
         }
     }
@@ -59,13 +62,25 @@ pub fn repeats_accepted(call: &FunctionCall<'_>, id_arguments: usize) -> bool {
         return false;
     };
     accepted.statement == site.statement
-        && (accepted.executor != site.executor
+        && (is_recheck_of(call, accepted.memory)
             || accepted.expression == site.expression && has_fixed_arguments(call, id_arguments))
 }
 
 /// Called when a transaction ends, because the next one reuses its command IDs.
 pub(super) fn clear() {
     LAST_ACCEPTED.set(None);
+}
+
+/// Whether the call is in the recheck of a concurrently changed row (EvalPlanQual), which runs in a second executor
+/// inside the memory of `executor`.
+fn is_recheck_of(call: &FunctionCall<'_>, executor: pg_sys::MemoryContext) -> bool {
+    // SAFETY: the call's memory context and its ancestors are alive, and each has a name.
+    unsafe {
+        let memory = &*(*(*call.fcinfo).flinfo).fn_mcxt;
+        let mut ancestors = successors(memory.parent.as_ref(), |context| context.parent.as_ref());
+        CStr::from_ptr(memory.name) == c"ExecutorState"
+            && ancestors.any(|context| ptr::eq(context, executor))
+    }
 }
 
 /// Whether the call's first `count` arguments depend only on constants and on the statement's parameters.
@@ -87,7 +102,6 @@ fn has_fixed_arguments(call: &FunctionCall<'_>, count: usize) -> bool {
 /// A tree walker that finds a part of a planned expression whose value comes from the current row or from a subquery.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn reads_row(node: *mut pg_sys::Node, context: *mut c_void) -> bool {
-    use pg_sys::NodeTag::{T_Aggref, T_GroupingFunc, T_Param, T_SubPlan, T_Var, T_WindowFunc};
     allocator::with_spare_block(|| {
         // SAFETY: the walker passes null or a valid node, whose tag identifies its type.
         unsafe {

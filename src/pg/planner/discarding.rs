@@ -11,7 +11,8 @@ impl PlannedCall<'_> {
     /// MERGE for a matched row, which a recheck evaluates again in the same executor. Only the call's own query level
     /// is examined, because a support function sees nothing else reliably.
     pub fn may_be_discarded(&self) -> bool {
-        let Some(root) = self.root else {
+        // Once it has listed the relations, the planner simplifies only copies of the call, as for a partition.
+        let Some(root) = self.root.filter(|root| root.simple_rel_array.is_null()) else {
             return false;
         };
         // SAFETY: `parse` is null or the query that is being planned, whose parts are null or valid.

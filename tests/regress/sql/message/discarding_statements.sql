@@ -28,6 +28,7 @@ SELECT * FROM t.plan(
 SELECT * FROM t.plan(
     $$SELECT FROM staged WHERE customer_id > 0 AND NEW ORDER BY id$$,
     $$SELECT FROM staged WHERE NEW LIMIT 1$$,
+    $$SELECT max(id) FROM staged WHERE NEW$$,
     $$SELECT FROM staged WHERE NEW ORDER BY id LIMIT ALL$$,
     $$SELECT FROM (SELECT * FROM staged WHERE NEW OFFSET 0) AS s$$,
     $$SELECT FROM (SELECT * FROM due ORDER BY id LIMIT 5) AS s WHERE NEW$$,

@@ -26,6 +26,8 @@ SELECT id, accept_message('s', id) FROM unnest('{new 1,later,alone}'::text[]) AS
 SELECT (SELECT accept_message('s', id)) FROM unnest('{new 2,later}'::text[]) AS id;
 SELECT accept_position('s', 'later', row_number() OVER () % 2 + 1) FROM wallet;
 SELECT accept_position('s', 'later', 5 - 2 * count(*)) FROM unnest('{1,2,2}'::int[]) AS n GROUP BY n ORDER BY n;
+VALUES (accept_message('s', 'new 3')), (accept_message('s', 'later'));
+SELECT accept_position('s', 'later', 9) UNION ALL SELECT * FROM (VALUES (accept_position('s', 'later', 1)), (NULL)) AS v;
 COMMIT;
 
 -- One message for several rows fails, also with a parameter and through a wrapper that the planner inlines.
