@@ -73,10 +73,12 @@ def require_version_18(sh):
         ENABLE + OWN,
         f"{ENABLE} CREATE POLICY minimum ON account FOR UPDATE TO app USING (true) WITH CHECK (balance > 100)",
         f"{FORCE} {OWN} CREATE POLICY all_rows ON account TO tenant USING (true)",
+        f"{FORCE} {OWN} CREATE POLICY more_rows ON account TO tenant USING (account_id > 0)",
+        f"{FORCE} CREATE POLICY own ON account USING (current_user = 'tenant' OR account_id = 1)",
         f"""{ENABLE} CREATE POLICY all_rows ON account USING (true);
             CREATE POLICY own ON account AS RESTRICTIVE USING (account_id = 1)""",
     ],
-    ids=["plain", "check", "owner_exempt", "restrictive"],
+    ids=["plain", "check", "owner_exempt", "owner_has_more", "current_user", "restrictive"],
 )
 def test_policy_that_would_be_ignored_rejects_every_call(sh, policies):
     query(sh, policies)

@@ -14,8 +14,8 @@ BEGIN
 END $$;
 
 -- Lists the policies on account that limit which accounts a role may update. A constant policy only allows or denies
--- direct access, and does not tell accounts apart.
-CREATE FUNCTION @extschema@.idempotency_limiting_policies(role oid) RETURNS SETOF name
+-- direct access, and does not tell accounts apart. tests_role says whether the condition asks for the current role.
+CREATE FUNCTION @extschema@.idempotency_limiting_policies(role oid) RETURNS TABLE (name name, tests_role bool)
 LANGUAGE sql STABLE AS $$
     WITH policy AS (
         SELECT p.polname AS name, p.polpermissive AS is_permissive,
@@ -27,40 +27,44 @@ LANGUAGE sql STABLE AS $$
            AND EXISTS (SELECT FROM unnest(p.polroles) AS named
                         WHERE CASE WHEN named = 0 THEN true ELSE pg_has_role(role, named, 'USAGE') END)
     )
-    SELECT p.name FROM policy AS p
+    SELECT p.name, p.conditions::text ~ '[[:<:]](CURRENT_USER|CURRENT_ROLE|USER|pg_has_role)[[:>:]]' FROM policy AS p
      WHERE NOT p.conditions <@ '{true,false}'
        -- A permissive policy that allows every row overrides the other permissive ones.
        AND NOT (p.is_permissive AND EXISTS (SELECT FROM policy WHERE is_permissive AND conditions <@ '{true}'))
 $$;
 
 -- Raises 42501 if a policy limits the caller but not the owner. Otherwise returns whether a policy hides the account,
--- as it can with FORCE ROW LEVEL SECURITY.
+-- as it can with FORCE ROW LEVEL SECURITY. Such a policy is evaluated for the owner, which is equivalent only if the
+-- same policies limit both roles, and none tests the role.
 --
--- A session's role that has no access level has called through another role's SECURITY DEFINER function, so the caller
--- is then the owner or any role with the level use.
+-- If the session's role may not even look a debit up, the call has come through a SECURITY DEFINER function. The
+-- caller is then the owner or any role with the level use.
 CREATE FUNCTION @extschema@.idempotency_check_policies(account_id int8) RETURNS bool
 LANGUAGE plpgsql AS $$
 DECLARE
     is_forced bool := row_security_active('account'::regclass);
     session_role oid := to_regrole(quote_ident(idempotency_session_role()));
+    owner oid := quote_ident(current_user)::regrole;
     ignored name;
 BEGIN
     IF EXISTS (SELECT FROM pg_policy AS p WHERE p.polrelid = 'account'::regclass AND p.polcmd IN ('w', '*')) THEN
-        SELECT min(policy) INTO ignored
-          FROM unnest(CASE WHEN has_function_privilege(session_role, 'idempotency_sql_version'::regproc, 'EXECUTE')
+        SELECT min(policy.name) INTO ignored
+          FROM unnest(CASE WHEN has_function_privilege(session_role, 'find_request'::regproc, 'EXECUTE')
                            THEN ARRAY[session_role]
                            ELSE ARRAY(SELECT g.role::oid FROM idempotency_grant AS g WHERE g.access = 'use')
                       END) AS caller,
                idempotency_limiting_policies(caller) AS policy
-         WHERE NOT pg_has_role(caller, quote_ident(current_user)::regrole, 'MEMBER')
-           AND NOT (is_forced AND policy IN (SELECT idempotency_limiting_policies(quote_ident(current_user)::regrole)));
+         WHERE NOT pg_has_role(caller, owner, 'MEMBER')
+           AND (NOT is_forced OR policy.tests_role
+                OR ARRAY(SELECT p.name FROM idempotency_limiting_policies(caller) AS p ORDER BY 1)
+                   <> ARRAY(SELECT p.name FROM idempotency_limiting_policies(owner) AS p ORDER BY 1));
     END IF;
     IF ignored IS NOT NULL THEN
         RAISE insufficient_privilege USING
             MESSAGE = format('policy "%s" on table "account" cannot restrict this call', ignored),
             DETAIL = 'The functions of the SQL edition access the table as its owner.',
-            HINT = 'If the policy is only for direct queries, create it FOR SELECT. To limit debits, revoke the '
-                   'role''s access level, and let it call a SECURITY DEFINER function that checks the account.';
+            HINT = 'If the policy is only for direct queries, create it FOR SELECT. To limit debits, replace it with a '
+                   'view and a function, as the manual shows under "Row-level security on account".';
     END IF;
     RETURN is_forced AND NOT EXISTS (SELECT FROM account AS a WHERE a.account_id = $1);
 END $$;

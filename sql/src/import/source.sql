@@ -73,9 +73,14 @@ BEGIN
         END LOOP;
     END IF;
     IF date_part('timezone', result) <> 0 THEN
-        PERFORM set_config('TimeZone', 'UTC', true);
-        is_ambiguous := value::timestamptz <> result;
-        PERFORM set_config('TimeZone', zone, true);
+        BEGIN
+            PERFORM set_config('TimeZone', 'UTC', true);
+            is_ambiguous := value::timestamptz <> result;
+            PERFORM set_config('TimeZone', zone, true);
+        EXCEPTION WHEN data_exception THEN
+            -- The value has an abbreviation that only the session's zone defines.
+            is_ambiguous := false;
+        END;
         IF is_ambiguous THEN
             RAISE invalid_parameter_value USING CONSTRAINT = 'idempotency_invalid_argument',
                 MESSAGE = 'the times of this import have no time zone',

@@ -208,18 +208,11 @@ BEGIN ATOMIC
                'operation_contract'])
        AND (c.relkind = 'p' OR c.oid <> ALL (COALESCE(e.extconfig, '{}')))
     UNION ALL
-    -- The statement grants nothing, because only the owner knows which roles the policy was meant to limit. A policy
-    -- that is restrictive or has no USING clause does not say which accounts a role may use.
+    -- There is no statement, because a policy's condition can have another meaning in the replacement.
     SELECT 'account',
-           format('a dump omits policy "%s", so after a restore its roles can use every account; give them a view and '
-                  'a function instead of their access level and their privileges on the table', p.polname), NULL,
-           CASE WHEN p.polpermissive AND p.polqual IS NOT NULL THEN format(
-               'CREATE VIEW %1$I WITH (security_barrier) AS SELECT account_id, balance FROM %3$s.account WHERE %4$s; '
-               'CREATE FUNCTION %2$I(account int8, key text, amount int8) RETURNS jsonb SECURITY DEFINER '
-               'SET search_path = pg_catalog, pg_temp RETURN %3$s.debit_once((SELECT a.account_id FROM %1$I AS a '
-               'WHERE a.account_id = $1), $2, $3); REVOKE ALL ON FUNCTION %2$I FROM PUBLIC;',
-               p.polname, 'debit_' || p.polname::text, o.schema, pg_get_expr(p.polqual, p.polrelid)) END
-      FROM pg_policy AS p, owner AS o
+           format('a dump omits policy "%s", so after a restore its roles can use every account; replace it with a '
+                  'view and a function, as the manual shows under "Row-level security on account"', p.polname), NULL, NULL
+      FROM pg_policy AS p
      WHERE p.polrelid = '@extschema@.account'::regclass;
 END;
 COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS

@@ -120,7 +120,7 @@ BEGIN
         EXECUTE format($$
             SELECT bool_or(%s) FROM %s AS r WHERE %s AND %s <> ALL ('{completed,refused,abandoned,gone}')
             $$, CASE WHEN has_attempts
-                     THEN $$r.attempt IS NOT NULL AND (r.state = 'pending' AND r.lease_until > $5) IS NOT TRUE$$
+                     THEN $$(r.state = 'pending' AND (r.attempt IS NULL OR r.lease_until > $5)) IS NOT TRUE$$
                      ELSE 'false' END, target, is_selected, record_state)
            INTO has_stalled USING scope, account_id, operation, request_key, clock_timestamp();
         IF has_stalled IS NOT NULL THEN
