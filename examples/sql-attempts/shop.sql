@@ -40,6 +40,6 @@ END $$;
 
 -- The provider deduplicates charges by idempotency key, and retains each key for 24 hours.
 SELECT configure_operation('charge-card:v1', '{
-    "repeatable": true, "repeatable_for": "23 hours", "lease": "1 minute", "transient_statuses": [429, 500, 502, 503, 504]}');
+    "repeatable": true, "lease": "1 minute", "transient_statuses": [429, 500, 502, 503, 504]}');
 -- It does not deduplicate transfers, so an operator reconciles each one whose outcome is unknown.
 SELECT configure_operation('pay-seller:v1', '{"lease": "1 minute", "transient_statuses": [429, 500, 502, 503, 504]}');
