@@ -5,6 +5,7 @@ from contextlib import suppress
 import django_support
 import fastapi
 import pg_idempotency
+import psycopg
 import pytest
 from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
@@ -103,6 +104,38 @@ def test_insert_of_an_earlier_request_is_no_write(adapter, database):
     send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()
     assert [send(each).status_code for each in (new_key(), key, key)] == [403] * 3
     assert not handlers
+
+
+@only(DJANGO)
+@endings
+def test_copy_before_a_failed_statement_is_not_lost_unnoticed(adapter, ending):
+    def handler(writer):
+        writer.copy("a")
+        with suppress(IntegrityError):
+            writer.commit(WRITE)
+        return forbidding(ending)(writer)
+
+    assert reason(adapter(handler)(new_key())) == CONFIGURATION
+
+
+@only(["django"])
+def test_copy_that_fails_is_no_write(adapter, database):
+    def handler(writer):
+        with suppress(psycopg.IntegrityError):
+            writer.copy(None)
+        return 400
+
+    compare(database, adapter(handler), 400, "", stored=False)
+
+
+@only(["django"])
+def test_copy_to_the_client_is_no_write(adapter, database):
+    def handler(writer):
+        with writer.connection.cursor() as cursor, cursor.copy("COPY (SELECT 1 FROM pg_am) TO STDOUT") as copy:
+            assert list(copy)
+        return 404
+
+    compare(database, adapter(handler), 404, "", stored=False)
 
 
 @only(["flask"])

@@ -264,3 +264,30 @@ def test_rows_of_the_django_orm(adapter, database, is_related):
 
     assert adapter(forbidding, on_error)(new_key()).status_code == 502
     assert rows(database) == (["a", "log", detail(database)] if is_related else ["log", "of "])
+
+
+@only([*DJANGO, "flask", "fastapi", "fastapi_on_connection"])
+@pytest.mark.parametrize("handler", [forbidding, crashing])
+def test_copied_audit_row_survives_a_server_error(adapter, database, handler):
+    assert adapter(handler, lambda writer: writer.copy("log") or 502)(new_key()).status_code == 502
+    assert "log" in rows(database)
+
+
+@only(["flask"])
+def test_read_on_the_connection_is_no_audit_row(adapter, database):
+    def on_error(writer):
+        writer.session.connection().exec_driver_sql("SELECT 1")
+        writer.session.commit()
+        return 502
+
+    assert (adapter(crashing, on_error)(new_key()).status_code, rows(database)) == (502, [])
+
+
+@only(["flask"])
+def test_audit_row_of_consume_survives_a_rollback_alone(adapter, database):
+    def on_error(writer):
+        pg_idempotency.consume(writer.session, "audit", str(new_key()), {}, lambda *_: add(writer.session, "log"))
+        writer.session.commit()
+        return 502
+
+    assert (adapter(forbidding, on_error)(new_key()).status_code, rows(database)) == (502, ["log"])
