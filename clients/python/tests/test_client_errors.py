@@ -106,6 +106,17 @@ def test_insert_of_an_earlier_request_is_no_write(adapter, database):
     assert not handlers
 
 
+@only([*DJANGO, "flask", "fastapi", "fastapi_asyncpg"])
+def test_insert_of_an_earlier_request_into_a_large_table_is_no_write(adapter, database):
+    database.execute("DROP TABLE IF EXISTS large; CREATE TABLE large AS SELECT generate_series(1, 40000) AS n")
+    database.execute("GRANT ALL ON large TO shop")
+    handlers = [forbidding("returned", "DELETE FROM large WHERE false")] * 2
+    handlers += [forbidding("returned", "INSERT INTO large VALUES (0)")] * 2
+    send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()
+    assert [send(each).status_code for each in (new_key(), new_key(), key, key)] == [403] * 4
+    assert not handlers
+
+
 @only(DJANGO)
 @endings
 def test_copy_before_a_failed_statement_is_not_lost_unnoticed(adapter, ending):
