@@ -38,9 +38,10 @@ fn accept_message<'a>(
     };
     let result = once(&inbox.store, &keyed_call, &AcceptEffect)?;
     let is_new = matches!(result, OnceResult::Performed { .. });
+    let identity = (inbox.subscriber.bytes(), message_id.bytes());
     if is_new {
-        reevaluation::note_accepted(call);
-    } else if reevaluation::repeats_accepted(call, 2) {
+        reevaluation::note_accepted(call, identity);
+    } else if reevaluation::repeats_accepted(call, identity, 2) {
         return Err(Error::lossy_statement("accept_message"));
     }
     Ok(call.value(Value::Bool(is_new)))

@@ -6,64 +6,72 @@ use crate::pg::memory::allocator;
 use crate::pg::{compat, syscache};
 use core::cell::Cell;
 use core::ffi::{c_void, CStr};
+use core::hash::{BuildHasher, BuildHasherDefault, Hash};
 use core::iter::successors;
 use core::ptr::{self, null_mut};
 use pgrx::pg_sys;
 use pgrx::pg_sys::NodeTag::{T_Aggref, T_GroupingFunc, T_Param, T_SubPlan, T_Var, T_WindowFunc};
+use std::hash::DefaultHasher;
 
-/// Where a call is evaluated. The pointers are only compared.
-#[derive(Clone, Copy)]
-struct CallSite {
+/// One evaluation of a call. The pointers are only compared.
+#[derive(Clone, Copy, PartialEq)]
+struct Evaluation {
     /// The command ID and the snapshot of the calling statement.
     statement: (pg_sys::CommandId, pg_sys::Snapshot),
-    /// The memory in which the call was prepared, usually that of the executor.
-    memory: pg_sys::MemoryContext,
-    /// The call's node in the plan.
-    expression: *mut pg_sys::Node,
+    /// The memory of the executor that runs the call, if any.
+    executor: Option<*const pg_sys::MemoryContextData>,
+    /// The call's position in its statement's text, which the copies for a table's partitions share.
+    location: Option<i32>,
+    /// A hash of the message's identity.
+    message: u64,
 }
 
 thread_local! {
-    /// The site of this transaction's last call that accepted a message.
-    static LAST_ACCEPTED: Cell<Option<CallSite>> = const { Cell::new(None) };
+    /// This transaction's last evaluation that accepted a message.
+    static LAST_ACCEPTED: Cell<Option<Evaluation>> = const { Cell::new(None) };
 }
 
-impl CallSite {
+impl Evaluation {
     /// Returns `None` if the call belongs to no statement.
-    fn of(call: &FunctionCall<'_>) -> Option<Self> {
-        // SAFETY: the active snapshot is valid if one is set, and PostgreSQL sets `flinfo` for every call from SQL.
-        unsafe {
+    fn of(call: &FunctionCall<'_>, message: impl Hash) -> Option<Self> {
+        // SAFETY: the active snapshot is valid if one is set.
+        let statement = unsafe {
             let snapshot = pg_sys::ActiveSnapshotSet().then(|| pg_sys::GetActiveSnapshot())?;
-            let function = &*(*call.fcinfo).flinfo;
-            Some(CallSite {
-                statement: ((*snapshot).curcid, snapshot),
-                memory: function.fn_mcxt,
-                expression: function.fn_expr,
-            })
-        }
+            ((*snapshot).curcid, snapshot)
+        };
+        Some(Evaluation {
+            statement,
+            executor: executors(call).next(),
+            location: expression(call).map(|expression| expression.location),
+            message: BuildHasherDefault::<DefaultHasher>::default().hash_one(message),
+        })
     }
 }
 
-/// Notes that the call has accepted a message.
-pub fn note_accepted(call: &FunctionCall<'_>) {
+/// Notes that the call has accepted the message with this identity.
+pub fn note_accepted(call: &FunctionCall<'_>, message: impl Hash) {
     // The next statement must get another command ID, even if the record was written on another Citus node.
     // SAFETY: only sets a backend-local flag, because a function that writes never runs in a parallel worker.
     unsafe { pg_sys::GetCurrentCommandId(true) };
-    LAST_ACCEPTED.set(CallSite::of(call));
+    LAST_ACCEPTED.set(Evaluation::of(call, message));
 }
 
 /// Whether a call that has found a duplicate repeats a call that its statement has accepted. It does in a recheck, and
 /// if its first `id_arguments`, which identify the message, are the same for every row. Two rows of a table with the
 /// same ID are a real duplicate.
-pub fn repeats_accepted(call: &FunctionCall<'_>, id_arguments: usize) -> bool {
-    let Some((accepted, site)) = LAST_ACCEPTED
-        .get()
-        .and_then(|a| Some((a, CallSite::of(call)?)))
+pub fn repeats_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) -> bool {
+    let Some(accepted) = LAST_ACCEPTED.get() else {
+        return false;
+    };
+    let Some(current) = Evaluation::of(call, message).filter(|e| e.statement == accepted.statement)
     else {
         return false;
     };
-    accepted.statement == site.statement
-        && (is_recheck_of(call, accepted.memory)
-            || accepted.expression == site.expression && has_fixed_arguments(call, id_arguments))
+    // The recheck of a concurrently changed row (EvalPlanQual) runs in a second executor inside the first one.
+    let is_recheck = executors(call)
+        .skip(1)
+        .any(|outer| Some(outer) == accepted.executor);
+    is_recheck || current == accepted && has_fixed_arguments(call, id_arguments)
 }
 
 /// Called when a transaction ends, because the next one reuses its command IDs.
@@ -71,32 +79,39 @@ pub(super) fn clear() {
     LAST_ACCEPTED.set(None);
 }
 
-/// Whether the call is in the recheck of a concurrently changed row (EvalPlanQual), which runs in a second executor
-/// inside the memory of `executor`.
-fn is_recheck_of(call: &FunctionCall<'_>, executor: pg_sys::MemoryContext) -> bool {
-    // SAFETY: the call's memory context and its ancestors are alive, and each has a name.
+/// The memory contexts of the executors that enclose the call, the innermost first.
+fn executors<'c>(
+    call: &'c FunctionCall<'_>,
+) -> impl Iterator<Item = *const pg_sys::MemoryContextData> + 'c {
+    // SAFETY: PostgreSQL sets `flinfo` for every call from SQL. Its memory context and that context's ancestors outlive
+    // the call, and each has a name.
     unsafe {
-        let memory = &*(*(*call.fcinfo).flinfo).fn_mcxt;
-        let mut ancestors = successors(memory.parent.as_ref(), |context| context.parent.as_ref());
-        CStr::from_ptr(memory.name) == c"ExecutorState"
-            && ancestors.any(|context| ptr::eq(context, executor))
+        let innermost = (*(*call.fcinfo).flinfo).fn_mcxt.as_ref();
+        successors(innermost, |context| context.parent.as_ref())
+            .filter(|context| CStr::from_ptr(context.name) == c"ExecutorState")
+            .map(ptr::from_ref)
+    }
+}
+
+/// The call's node in the plan, or `None` if it has none, as with the fast-path protocol.
+fn expression<'c>(call: &'c FunctionCall<'_>) -> Option<&'c pg_sys::FuncExpr> {
+    // SAFETY: `fn_expr` is null or a node that outlives the call, whose tag identifies its type.
+    unsafe {
+        let node = (*(*call.fcinfo).flinfo).fn_expr;
+        (node.as_ref()?.type_ == pg_sys::NodeTag::T_FuncExpr).then(|| &*node.cast())
     }
 }
 
 /// Whether the call's first `count` arguments depend only on constants and on the statement's parameters.
 fn has_fixed_arguments(call: &FunctionCall<'_>, count: usize) -> bool {
-    // SAFETY: `fn_expr` is null or the call's planned expression, whose tag identifies its type. The walks only
-    // read the arguments.
-    unsafe {
-        let expression = (*(*call.fcinfo).flinfo).fn_expr;
-        if expression.is_null() || (*expression).type_ != pg_sys::NodeTag::T_FuncExpr {
-            return false;
-        }
-        let arguments = syscache::cells((*expression.cast::<pg_sys::FuncExpr>()).args);
-        let mut identifying = arguments.take(count).map(|cell| cell.ptr_value.cast());
+    // SAFETY: the arguments are valid expressions, which the walks only read.
+    expression(call).is_some_and(|expression| unsafe {
+        let mut identifying = syscache::cells(expression.args)
+            .take(count)
+            .map(|cell| cell.ptr_value.cast());
         !identifying
             .any(|node| reads_row(node, null_mut()) || pg_sys::contain_volatile_functions(node))
-    }
+    })
 }
 
 /// A tree walker that finds a part of a planned expression whose value comes from the current row or from a subquery.

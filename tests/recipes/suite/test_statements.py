@@ -91,6 +91,7 @@ RECHECKED = {
     "subquery in FROM": f"{CREDIT} FROM (SELECT 1 AS id WHERE {ACCEPT_ONE}) AS s WHERE wallet_id = id",
     "subquery in WHERE": f"""
         {CREDIT} WHERE wallet_id = 1 AND (SELECT idempotency.accept_message('posting', 'p-' || wallet_id))""",
+    "list of VALUES": f"{CREDIT} WHERE wallet_id = 1 AND true = ALL (VALUES ({ACCEPT_ONE}), (true))",
     "action of MERGE": f"""MERGE INTO wallet USING (VALUES (1)) AS s (id) ON wallet_id = id
         WHEN MATCHED AND {ACCEPT_ONE} THEN UPDATE SET cents = cents + 100""",
     "wrapper": f"{CREDIT} WHERE wallet_id = 1 AND is_new('p-1')",

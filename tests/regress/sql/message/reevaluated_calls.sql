@@ -37,6 +37,11 @@ UPDATE wallet SET cents = cents + 10 WHERE accept_message('s', 'lost');
 \set VERBOSITY terse
 UPDATE wallet SET cents = cents + accept_position('s', 'lost', 1)::int;
 DELETE FROM wallet WHERE is_new('lost');
+CREATE TABLE parted (id int) PARTITION BY LIST (id);
+CREATE TABLE part_1 PARTITION OF parted FOR VALUES IN (1);
+CREATE TABLE part_2 PARTITION OF parted DEFAULT;
+INSERT INTO parted VALUES (1), (2);
+DELETE FROM parted WHERE accept_message('s', 'lost');
 SET plan_cache_mode = force_generic_plan;
 PREPARE credit (varchar) AS UPDATE wallet SET cents = cents + 10 WHERE accept_message('s', $1 || 't');
 EXECUTE credit('los');
