@@ -796,7 +796,8 @@ BEGIN ATOMIC
     -- There is no statement, because a policy's condition can have another meaning in the replacement.
     SELECT 'account',
            format('a dump omits policy "%s", so after a restore its roles can use every account; replace it with a '
-                  'view and a function, as the manual shows under "Row-level security on account"', p.polname), NULL, NULL
+                  'view and a function, as the manual shows under "Row-level security on account"', p.polname),
+           NULL, NULL
       FROM pg_policy AS p
      WHERE p.polrelid = '@extschema@.account'::regclass;
 END;

@@ -74,16 +74,17 @@ def require_version_18(sh):
         f"{ENABLE} CREATE POLICY minimum ON account FOR UPDATE TO app USING (true) WITH CHECK (balance > 100)",
         f"{FORCE} {OWN} CREATE POLICY all_rows ON account TO tenant USING (true)",
         f"{FORCE} {OWN} CREATE POLICY more_rows ON account TO tenant USING (account_id > 0)",
+        f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT TO tenant USING (true)",
         f"{FORCE} CREATE POLICY own ON account USING (current_user = 'tenant' OR account_id = 1)",
         f"""{ENABLE} CREATE POLICY all_rows ON account USING (true);
             CREATE POLICY own ON account AS RESTRICTIVE USING (account_id = 1)""",
     ],
-    ids=["plain", "check", "owner_exempt", "owner_has_more", "current_user", "restrictive"],
+    ids=["plain", "check", "owner_exempt", "owner_has_more", "owner_reads_all", "current_user", "restrictive"],
 )
 def test_policy_that_would_be_ignored_rejects_every_call(sh, policies):
     query(sh, policies)
     assert set(results(sh, "".join(map(attempt, WRITES + LOOKUPS)))) == {"42501 0"}
-    assert results(sh, attempt(DEBIT), role="tenant") == ["00000 1"]
+    assert results(sh, attempt("debit_once(1, 'new', 1)"), role="tenant") == ["00000 1"]
 
 
 def test_forced_policy_hides_the_account_from_retries_and_lookups(sh):
@@ -103,8 +104,9 @@ def test_forced_policy_hides_the_account_from_retries_and_lookups(sh):
         f"{ENABLE} CREATE POLICY guests ON account TO guest USING (account_id = 1)",
         f"{ENABLE} {OWN} CREATE POLICY all_rows ON account TO app USING (true)",
         f"{ENABLE} {OWN} ALTER ROLE app BYPASSRLS",
+        f"{FORCE} CREATE POLICY kind ON account USING (current_setting('app.kind', true) IS DISTINCT FROM 'USER')",
     ],
-    ids=["not_enabled", "none", "select", "constant", "other_role", "overridden", "bypassed"],
+    ids=["not_enabled", "none", "select", "constant", "other_role", "overridden", "bypassed", "literal"],
 )
 def test_policy_that_does_not_limit_the_caller_is_allowed(sh, policies):
     query(sh, policies, PGUSER="postgres")
