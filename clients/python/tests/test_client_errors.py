@@ -10,7 +10,7 @@ import pytest
 from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
-from django.db import IntegrityError, transaction
+from django.db import IntegrityError, connections, transaction
 from rest_framework.views import APIView
 from rules_support import fastapi_app, flask_app, send_to
 from sqlalchemy import exc, text
@@ -147,6 +147,37 @@ def test_copy_to_the_client_is_no_write(adapter, database):
         return 404
 
     compare(database, adapter(handler), 404, "", stored=False)
+
+
+@only(["django"])
+def test_copy_to_the_client_before_a_failed_statement_loses_nothing(adapter):
+    def handler(writer):
+        with writer.connection.cursor() as cursor, cursor.copy("COPY (SELECT 1 AS stdin_size) TO STDOUT") as copy:
+            assert list(copy)
+        with suppress(IntegrityError):
+            writer.commit("INSERT INTO entry (item) VALUES (NULL)")
+        return 409
+
+    assert adapter(handler)(new_key()).status_code == 409
+
+
+@only(["django"])
+def test_copy_is_seen_through_django_db_connection_pool(adapter):
+    def handler(writer):
+        writer.copy("a")
+        with suppress(IntegrityError):
+            writer.commit(WRITE)
+        return 403
+
+    backend = pytest.importorskip("dj_db_conn_pool.backends.postgresql.base")
+    pools, original = pytest.importorskip("dj_db_conn_pool.core").pool_container, connections["default"]
+    connections["default"] = backend.DatabaseWrapper(original.settings_dict)
+    try:
+        assert reason(adapter(handler)(new_key())) == CONFIGURATION
+    finally:
+        connections["default"].close()
+        connections["default"] = original
+        pools.pop("default").dispose()
 
 
 @only(["flask"])
