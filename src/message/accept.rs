@@ -40,7 +40,7 @@ fn accept_message<'a>(
     let is_new = matches!(result, OnceResult::Performed { .. });
     let identity = (inbox.subscriber.bytes(), message_id.bytes());
     if is_new {
-        reevaluation::note_accepted(call, identity);
+        reevaluation::note_accepted(call, identity, 2);
     } else if reevaluation::repeats_accepted(call, identity, 2) {
         return Err(Error::lossy_statement("accept_message"));
     }

@@ -20,10 +20,37 @@ struct Evaluation {
     statement: (pg_sys::CommandId, pg_sys::Snapshot),
     /// The memory of the executor that runs the call, if any.
     executor: Option<*const pg_sys::MemoryContextData>,
-    /// The call's position in its statement's text, which the copies for a table's partitions share.
-    location: Option<i32>,
+    site: Site,
     /// A hash of the message's identity.
     message: u64,
+}
+
+/// Tells the calls of one statement apart.
+#[derive(Clone, Copy, PartialEq)]
+enum Site {
+    /// The positions in the statement's text of the call and of its identifying arguments. The planner's copies for a
+    /// table's partitions share all of them, unlike two uses of an inlined function.
+    Text([i32; 4]),
+    /// The call's node in the plan, if a position is unknown, as in a view.
+    Node(*const pg_sys::FuncExpr),
+}
+
+impl Site {
+    fn of(expression: &pg_sys::FuncExpr, id_arguments: usize) -> Self {
+        let mut positions = [expression.location; 4];
+        // SAFETY: the arguments are a list of valid expressions, which are only read.
+        unsafe {
+            let arguments = syscache::cells(expression.args).take(id_arguments);
+            for (position, argument) in positions.iter_mut().skip(1).zip(arguments) {
+                *position = pg_sys::exprLocation(argument.ptr_value.cast());
+            }
+        }
+        if positions.iter().all(|&position| position >= 0) {
+            Site::Text(positions)
+        } else {
+            Site::Node(expression)
+        }
+    }
 }
 
 thread_local! {
@@ -33,7 +60,7 @@ thread_local! {
 
 impl Evaluation {
     /// Returns `None` if the call belongs to no statement.
-    fn of(call: &FunctionCall<'_>, message: impl Hash) -> Option<Self> {
+    fn of(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) -> Option<Self> {
         // SAFETY: the active snapshot is valid if one is set.
         let statement = unsafe {
             let snapshot = pg_sys::ActiveSnapshotSet().then(|| pg_sys::GetActiveSnapshot())?;
@@ -42,28 +69,30 @@ impl Evaluation {
         Some(Evaluation {
             statement,
             executor: executors(call).next(),
-            location: expression(call).map(|expression| expression.location),
+            site: Site::of(expression(call)?, id_arguments),
             message: BuildHasherDefault::<DefaultHasher>::default().hash_one(message),
         })
     }
 }
 
-/// Notes that the call has accepted the message with this identity.
-pub fn note_accepted(call: &FunctionCall<'_>, message: impl Hash) {
+/// Notes that the call has accepted the message with this identity, which comes from its first `id_arguments`, at most
+/// three.
+pub fn note_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) {
     // The next statement must get another command ID, even if the record was written on another Citus node.
     // SAFETY: only sets a backend-local flag, because a function that writes never runs in a parallel worker.
     unsafe { pg_sys::GetCurrentCommandId(true) };
-    LAST_ACCEPTED.set(Evaluation::of(call, message));
+    LAST_ACCEPTED.set(Evaluation::of(call, message, id_arguments));
 }
 
 /// Whether a call that has found a duplicate repeats a call that its statement has accepted. It does in a recheck, and
-/// if its first `id_arguments`, which identify the message, are the same for every row. Two rows of a table with the
-/// same ID are a real duplicate.
+/// if its identifying arguments are the same for every row. Two rows of a table with the same ID are a real
+/// duplicate.
 pub fn repeats_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) -> bool {
     let Some(accepted) = LAST_ACCEPTED.get() else {
         return false;
     };
-    let Some(current) = Evaluation::of(call, message).filter(|e| e.statement == accepted.statement)
+    let Some(current) =
+        Evaluation::of(call, message, id_arguments).filter(|e| e.statement == accepted.statement)
     else {
         return false;
     };

@@ -54,3 +54,11 @@ SELECT count(*) FROM accepted_message WHERE message_id LIKE 'lost%';
 -- In the extension, a second row with the same ID or position is a duplicate.
 SELECT accept_message('s', id) FROM unnest('{twice,twice}'::text[]) AS id;
 SELECT accept_position('s', 'twice', n) FROM unnest('{1,1}'::int[]) AS n;
+-- So is a second call, also from a stored function, a branch of UNION ALL or an inlined wrapper.
+CREATE FUNCTION accept_two(a text, b text) RETURNS SETOF bool BEGIN ATOMIC
+    VALUES (accept_message('s', a)), (accept_message('s', b));
+END;
+SELECT accept_two('stored', 'stored');
+SELECT * FROM (SELECT 'union' AS id UNION ALL SELECT 'union') AS u WHERE accept_message('s', id);
+CREATE FUNCTION is_unseen(id text) RETURNS bool LANGUAGE sql AS $$ SELECT accept_message('s', id) $$;
+VALUES (is_unseen('inlined')), (is_unseen('inlined'));
