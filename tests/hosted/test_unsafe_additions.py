@@ -75,11 +75,21 @@ def require_version_18(sh):
         f"{FORCE} {OWN} CREATE POLICY all_rows ON account TO tenant USING (true)",
         f"{FORCE} {OWN} CREATE POLICY more_rows ON account TO tenant USING (account_id > 0)",
         f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT TO tenant USING (true)",
+        f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT USING (current_user = 'tenant')",
         f"{FORCE} CREATE POLICY own ON account USING (current_user = 'tenant' OR account_id = 1)",
         f"""{ENABLE} CREATE POLICY all_rows ON account USING (true);
             CREATE POLICY own ON account AS RESTRICTIVE USING (account_id = 1)""",
     ],
-    ids=["plain", "check", "owner_exempt", "owner_has_more", "owner_reads_all", "current_user", "restrictive"],
+    ids=[
+        "plain",
+        "check",
+        "owner_exempt",
+        "owner_has_more",
+        "owner_reads_all",
+        "reader_tested",
+        "current_user",
+        "restrictive",
+    ],
 )
 def test_policy_that_would_be_ignored_rejects_every_call(sh, policies):
     query(sh, policies)
@@ -105,8 +115,20 @@ def test_forced_policy_hides_the_account_from_retries_and_lookups(sh):
         f"{ENABLE} {OWN} CREATE POLICY all_rows ON account TO app USING (true)",
         f"{ENABLE} {OWN} ALTER ROLE app BYPASSRLS",
         f"{FORCE} CREATE POLICY kind ON account USING (current_setting('app.kind', true) IS DISTINCT FROM 'USER')",
+        f"""{FORCE} CREATE POLICY own ON account USING (account_id = 2);
+            CREATE POLICY reads ON account FOR SELECT TO app USING (true)""",
     ],
-    ids=["not_enabled", "none", "select", "constant", "other_role", "overridden", "bypassed", "literal"],
+    ids=[
+        "not_enabled",
+        "none",
+        "select",
+        "constant",
+        "other_role",
+        "overridden",
+        "bypassed",
+        "literal",
+        "caller_reads_all",
+    ],
 )
 def test_policy_that_does_not_limit_the_caller_is_allowed(sh, policies):
     query(sh, policies, PGUSER="postgres")
