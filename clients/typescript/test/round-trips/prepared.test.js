@@ -95,7 +95,10 @@ test('the statements survive a reinstallation, and report a missing installation
   const owner = newPool();
   const isExtension = process.env.EDITION === 'extension';
   const remove = isExtension ? 'DROP EXTENSION idempotency' : 'DROP SCHEMA idempotency CASCADE';
-  const install = isExtension ? 'CREATE EXTENSION idempotency SCHEMA idempotency' : installSql();
+  // The database has a second installation, beside which the installer does not create its default schema.
+  const install = isExtension
+    ? 'CREATE EXTENSION idempotency SCHEMA idempotency'
+    : `CREATE SCHEMA idempotency; ${installSql()}`;
   const { send, rows, logged } = route(newPool({ max: 1 }));
   assert.equal(await send({ key: 'k' }), 201);
   await owner.query(`${remove}; ${install}`);
