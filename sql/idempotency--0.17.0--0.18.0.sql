@@ -33,7 +33,6 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$ALTER VIEW @extschema@.idempotency_operations RESET (check_option)$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN ACCESS SHARE MODE$command$
     ];
@@ -171,25 +170,6 @@ END;
 
 COMMENT ON TABLE @extschema@.operation_contract IS
     'Contracts of operations, written by configure_operation() and drop_operation(); NULL means the default';
-
-CREATE OR REPLACE VIEW @extschema@.idempotency_operations WITH (security_barrier) AS
-    SELECT o.operation, o.built_in, o.defined,
-           e.retention, e.tombstone_retention, e.retry_window, e.save_refusals, e.refusal_sqlstates,
-           e.transient_statuses, e.key_required, e.max_key_bytes, e.max_request_bytes, e.max_response_bytes, e.lease,
-           e.repeatable, e.ignored_paths, e.default_values, e.keep_request, e.redacted_request_paths, e.keep_response,
-           e.redacted_response_paths,
-           -- This repeats default_repeatable_hours, because a reader of the view may not call idempotency_limit().
-           COALESCE(e.repeatable_for,
-                    CASE WHEN e.repeatable AND e.reconcile THEN '23 hours'::interval END) AS repeatable_for,
-           e.wait_timeout, e.reconcile
-      FROM (SELECT COALESCE(c.operation, b.operation) AS operation,
-                   b.operation IS NOT NULL AS built_in,
-                   c.operation IS NOT NULL AS defined,
-                   @extschema@.idempotency_contract_settings(c) AS given
-              FROM (SELECT n COLLATE "C" FROM @extschema@.idempotency_built_in_operations() AS n) AS b (operation)
-              FULL JOIN @extschema@.operation_contract AS c ON c.operation = b.operation) AS o
-     CROSS JOIN LATERAL jsonb_populate_record(NULL::@extschema@.operation_contract,
-               @extschema@.idempotency_contract_defaults() || o.given) AS e;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_import_timestamptz(value text) RETURNS timestamptz
 LANGUAGE plpgsql STABLE PARALLEL UNSAFE
@@ -807,10 +787,6 @@ COMMENT ON FUNCTION @extschema@.idempotency_installation_problems() IS
     'verify_idempotency()';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
-
--- On a Citus cluster, replaced views must read the shards as the table owner again.
-SELECT @extschema@.idempotency_distribute_views()
- WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- The owner may have altered or replaced a released table, so missing objects are skipped.
 DO $do$
