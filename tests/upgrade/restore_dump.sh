@@ -7,5 +7,7 @@ new_database restored
 # The dump sets transaction_timeout, which servers before PostgreSQL 17 do not have.
 sed '/^SET transaction_timeout = /d' "$RELEASE/dump.sql" | sql -f - >/dev/null
 sync_grants -d restored
+# The dump's attempts are older than the default of repeatable_for, so follow the upgrade step of 0.18.0.
+sql -c "SELECT FROM configure_operation('charge:v1', '{\"repeatable_for\": \"100 years\"}')"
 check_replays restored
 check_restore_and_drop_roles restored

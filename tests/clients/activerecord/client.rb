@@ -82,8 +82,6 @@ Purchase.cache do
 
   desk = SecureRandom.uuid
   Purchase.transaction do
-    2.times { @state = reserve(desk, { item: 'desk' })['state'] }
-    puts "asked again by the same transaction: #{@state}"
-    puts purchase(desk, 'desk')
+    2.times { puts purchase(desk, 'desk') }
   end
 end

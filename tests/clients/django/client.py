@@ -88,6 +88,4 @@ except DatabaseError as error:
 desk = uuid.uuid4()
 with transaction.atomic():
     for _ in range(2):
-        state, _ = reserve(desk, {"item": "desk"})
-    print("asked again by the same transaction:", state)
-    print(purchase(desk, "desk"))
+        print(purchase(desk, "desk"))

@@ -76,6 +76,4 @@ except DBAPIError as error:
 desk = uuid.uuid4()
 with Session(engine) as session, session.begin():
     for _ in range(2):
-        state = session.execute(RESERVE, {"key": desk, "request": {"item": "desk"}}).one().state
-    print("asked again by the same transaction:", state)
-    print(purchase(session, desk, "desk"))
+        print(purchase(session, desk, "desk"))
