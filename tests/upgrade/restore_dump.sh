@@ -8,6 +8,9 @@ new_database restored
 sed '/^SET transaction_timeout = /d' "$RELEASE/dump.sql" | sql -f - >/dev/null
 sync_grants -d restored
 # The dump's attempts are older than the default of repeatable_for, so follow the upgrade step of 0.18.0.
-sql -c "SELECT FROM configure_operation('charge:v1', '{\"repeatable_for\": \"100 years\"}')"
+sql >/dev/null <<'SQL'
+SELECT configure_operation(operation, '{"repeatable_for": "100 years"}')
+  FROM operation_contract WHERE repeatable AND repeatable_for IS NULL;
+SQL
 check_replays restored
 check_restore_and_drop_roles restored
