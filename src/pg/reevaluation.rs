@@ -75,9 +75,22 @@ impl Evaluation {
     }
 }
 
-/// Notes that the call has accepted the message with this identity, which comes from its first `id_arguments`, at most
-/// three.
-pub fn note_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) {
+/// Notes the result of a call, and returns whether its statement would lose the message. The message's identity comes
+/// from the call's first `id_arguments`, at most three.
+pub fn loses_message(
+    call: &FunctionCall<'_>,
+    is_new: bool,
+    message: impl Hash,
+    id_arguments: usize,
+) -> bool {
+    if is_new {
+        note_accepted(call, message, id_arguments);
+        return false;
+    }
+    repeats_accepted(call, message, id_arguments)
+}
+
+fn note_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) {
     // The next statement must get another command ID, even if the record was written on another Citus node.
     // SAFETY: only sets a backend-local flag, because a function that writes never runs in a parallel worker.
     unsafe { pg_sys::GetCurrentCommandId(true) };
@@ -87,7 +100,7 @@ pub fn note_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: 
 /// Whether a call that has found a duplicate repeats a call that its statement has accepted. It does in a recheck, and
 /// if its identifying arguments are the same for every row. Two rows of a table with the same ID are a real
 /// duplicate.
-pub fn repeats_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) -> bool {
+fn repeats_accepted(call: &FunctionCall<'_>, message: impl Hash, id_arguments: usize) -> bool {
     let Some(accepted) = LAST_ACCEPTED.get() else {
         return false;
     };
