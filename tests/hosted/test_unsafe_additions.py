@@ -166,6 +166,48 @@ def test_deferrable_trigger_needs_a_search_path(sh, table, call):
     assert results(sh, attempt(call)) == ["00000 1"]
 
 
+def writing_trigger(code):
+    """Returns a script after which each debit runs the code. The table public.log has an unsafe trigger."""
+    return f"""
+        CREATE TABLE public.log (id int); {trigger_on("public.log")}
+        CREATE TABLE log (id int);
+        CREATE FUNCTION public."Write"() RETURNS void BEGIN ATOMIC INSERT INTO public.log VALUES (1); END;
+        CREATE FUNCTION public.on_debit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {code}; RETURN NULL; END $$;
+        CREATE TRIGGER on_debit AFTER UPDATE ON account FOR EACH ROW EXECUTE FUNCTION public.on_debit();"""
+
+
+@pytest.mark.parametrize(
+    ("code", "tables"),
+    [
+        ("insert into PUBLIC.log(id) values (1)", ""),
+        ('PERFORM public."Write" ()', ""),
+        ("UPDATE parent SET id = 1", "CREATE TABLE parent (id int); ALTER TABLE public.log INHERIT parent"),
+    ],
+    ids=["statement", "function", "child"],
+)
+def test_deferrable_trigger_on_a_table_that_a_trigger_writes_to(sh, code, tables):
+    require_version_18(sh)
+    query(sh, writing_trigger(code) + tables)
+    assert results(sh, attempt(DEBIT)) == ["42501 0"]
+    assert 'trigger "late" on public.log ' in query(sh, "SELECT problem FROM verify_idempotency()")
+    query(sh, "ALTER FUNCTION public.audit SET search_path = pg_catalog, pg_temp")
+    assert results(sh, attempt(DEBIT)) == ["00000 1"]
+
+
+def test_open_session_notices_a_trigger_on_such_a_table(sh):
+    require_version_18(sh)
+    query(sh, writing_trigger("INSERT INTO log VALUES (1)").replace(trigger_on("public.log"), ""))
+    script = f"{attempt(DEBIT) * 7} \\! psql -qX -U tenant -c '{trigger_on('log')}'\n{attempt(DEBIT)}"
+    assert results(sh, script) == ["00000 1"] * 7 + ["42501 0"]
+
+
+def test_table_that_a_trigger_only_mentions_is_not_checked(sh):
+    code = """PERFORM FROM public.log FOR UPDATE; INSERT INTO idempotency.log VALUES (1); -- UPDATE public.log
+              /* DELETE FROM public.log */ RAISE DEBUG 'cannot update public.log'"""
+    query(sh, writing_trigger(code))
+    assert results(sh, attempt(DEBIT)) == ["00000 1"]
+
+
 def test_trigger_that_the_call_cannot_queue_is_allowed(sh):
     query(sh, trigger_on("account", "INSERT OR DELETE") + trigger_on("accepted_message"))
     assert results(sh, attempt(DEBIT)) == ["00000 1"]

@@ -80,48 +80,117 @@ LANGUAGE sql
 RETURN CASE WHEN @extschema@.idempotency_may_have_policies(accounts)
             THEN @extschema@.idempotency_check_policies(account_id) ELSE false END;
 
--- Whether the tables may have a deferrable trigger that runs as the owner. The function is volatile, so that it gets a
--- new snapshot, which it cannot above READ COMMITTED.
-CREATE FUNCTION @extschema@.idempotency_find_deferrable(relations regclass[]) RETURNS bool
-LANGUAGE plpgsql AS $$
+-- Lists the enabled triggers that users have added to these tables. Calls only update account, so its other triggers do
+-- not count.
+CREATE FUNCTION @extschema@.idempotency_added_triggers(relations regclass[]) RETURNS SETOF pg_trigger
+LANGUAGE sql STABLE AS $$
+    SELECT t.* FROM pg_trigger AS t
+     WHERE t.tgrelid = ANY (relations) AND NOT t.tgisinternal AND t.tgenabled <> 'D'
+       AND t.tgfoid IN (to_regproc('idempotency_require_finished'), to_regproc('idempotency_require_rollback'))
+           IS NOT TRUE
+       -- In tgtype, the bit 16 means UPDATE.
+       AND (t.tgrelid IS DISTINCT FROM to_regclass('account') OR t.tgtype & 16 <> 0)
+$$;
+
+-- Lists the tables that a function writes to, and the functions that it calls. The catalog does not record either, so
+-- this searches the source for names. A name without a schema matches in every schema.
+CREATE FUNCTION @extschema@.idempotency_named_in(caller oid) RETURNS TABLE (relation oid, function oid)
+LANGUAGE sql STABLE ROWS 5 AS $$
+    WITH mention AS MATERIALIZED (
+        SELECT m[1] IS NOT NULL AS is_written, m[4] IS NOT NULL AS is_called,
+               COALESCE(substring(m[2] FROM '"(.+)"'), lower(m[2])) AS schema,
+               COALESCE(substring(m[3] FROM '"(.+)"'), lower(m[3])) AS name
+          FROM pg_proc AS f,
+               -- The first pattern removes literals and comments.
+               regexp_replace(COALESCE(pg_get_function_sqlbody(f.oid), f.prosrc) COLLATE "C",
+                              E'''[^'']*''|-{2}[^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/', ' ', 'g') AS code,
+               -- The groups are a command that writes, a schema, a name, and the parenthesis of a call.
+               regexp_matches(code, format(E'(\\m(?:(?:insert|merge)\\s+into|update|delete\\s+from)\\s+(?:only\\s+)?)?'
+                                           || E'(?:(%1$s)\\s*[.]\\s*)?(%1$s)(\\s*[(])?',
+                                           E'"[^"]+"|(?:\\w|[^[:ascii:]])+'), 'gi') AS m
+         WHERE f.oid = caller
+    )
+    SELECT c.oid, NULL::oid FROM mention AS m JOIN pg_class AS c ON c.relname = m.name::name
+     WHERE m.is_written AND (m.schema IS NULL OR c.relnamespace = to_regnamespace(quote_ident(m.schema)))
+     UNION
+    SELECT NULL, f.oid FROM mention AS m JOIN pg_proc AS f ON f.proname = m.name::name
+     WHERE m.is_called AND NOT m.is_written AND f.pronamespace <> 'pg_catalog'::regnamespace
+       AND (m.schema IS NULL OR f.pronamespace = to_regnamespace(quote_ident(m.schema)))
+$$;
+
+-- Returns these tables, and those that their triggers write to, also indirectly.
+CREATE FUNCTION @extschema@.idempotency_written_tables(relations regclass[]) RETURNS regclass[]
+LANGUAGE plpgsql STABLE SET jit = off AS $$
 BEGIN
-    RETURN current_setting('server_version_num')::int4 >= 180000 AND (
-        current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
-        OR EXISTS (SELECT FROM pg_trigger AS t
-                    WHERE t.tgrelid = ANY (relations) AND t.tgdeferrable AND NOT t.tgisinternal
-                      AND t.tgfoid NOT IN ('idempotency_require_finished'::regproc,
-                                           'idempotency_require_rollback'::regproc)));
+    -- This test spares most sessions the planning of the search.
+    IF NOT EXISTS (SELECT FROM @extschema@.idempotency_added_triggers(relations)) THEN
+        RETURN relations;
+    END IF;
+    RETURN ARRAY(
+        WITH RECURSIVE reached (relation, function) AS (
+            SELECT unnest(relations)::oid, NULL::oid
+             UNION
+            SELECT n.* FROM reached AS r, LATERAL (
+                SELECT NULL::oid, t.tgfoid FROM idempotency_added_triggers(ARRAY[r.relation::regclass]) AS t
+                 UNION ALL
+                SELECT i.inhrelid, NULL FROM pg_inherits AS i WHERE i.inhparent = r.relation
+                 UNION ALL
+                SELECT * FROM @extschema@.idempotency_named_in(r.function)) AS n
+        )
+        SELECT r.relation::regclass FROM reached AS r WHERE r.relation IS NOT NULL);
+END $$;
+
+-- Lists the deferrable triggers on these tables whose function has no fixed search_path.
+CREATE FUNCTION @extschema@.idempotency_unsafe_triggers(relations regclass[])
+RETURNS TABLE (name name, relation regclass, function text)
+LANGUAGE sql STABLE AS $$
+    SELECT t.tgname, t.tgrelid::regclass, format('%s.%I()', f.pronamespace::regnamespace, f.proname)
+      FROM @extschema@.idempotency_added_triggers(relations) AS t JOIN pg_proc AS f ON f.oid = t.tgfoid
+     WHERE t.tgdeferrable
+       AND NOT EXISTS (SELECT FROM unnest(f.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
+$$;
+
+-- Returns the tables that each call must check if it writes to these, or NULL if there is no need. That includes any
+-- other table, because a new trigger on it would not invalidate the plan. The function is volatile, so that it gets a
+-- new snapshot, which it cannot above READ COMMITTED.
+CREATE FUNCTION @extschema@.idempotency_find_checked_tables(relations regclass[]) RETURNS regclass[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    written regclass[];
+BEGIN
+    IF current_setting('server_version_num')::int4 < 180000 THEN
+        RETURN NULL;
+    END IF;
+    written := idempotency_written_tables(relations);
+    RETURN CASE WHEN NOT written <@ relations
+                     OR current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+                     OR EXISTS (SELECT FROM idempotency_added_triggers(relations) AS t WHERE t.tgdeferrable)
+                THEN written END;
 END $$;
 
 -- Lets the planner evaluate that function.
-CREATE FUNCTION @extschema@.idempotency_may_defer(relations regclass[]) RETURNS bool
+CREATE FUNCTION @extschema@.idempotency_checked_tables(relations regclass[]) RETURNS regclass[]
 LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
-    RETURN idempotency_find_deferrable(relations);
+    RETURN idempotency_find_checked_tables(relations);
 END $$;
 
--- Raises 42501 if one of the tables has a deferrable trigger whose function has no fixed search_path, unless the
--- session's role could become the owner anyway. Calls only update account, so its other triggers do not count.
+-- Raises 42501 if one of the tables has an unsafe trigger, unless the session's role could become the owner anyway.
+-- STRICT makes the planner remove a call with NULL.
 CREATE FUNCTION @extschema@.idempotency_reject_deferrable(relations regclass[]) RETURNS text
-LANGUAGE plpgsql AS $$
+LANGUAGE plpgsql STRICT SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     unsafe record;
 BEGIN
-    SELECT t.tgname, t.tgrelid::regclass AS relation, f.pronamespace::regnamespace AS namespace, f.proname INTO unsafe
-      FROM pg_trigger AS t JOIN pg_proc AS f ON f.oid = t.tgfoid
-     -- In tgtype, the bit 16 means UPDATE.
-     WHERE t.tgrelid = ANY (relations) AND t.tgdeferrable AND NOT t.tgisinternal AND t.tgenabled <> 'D'
-       AND (t.tgrelid <> 'account'::regclass OR t.tgtype & 16 <> 0)
-       AND NOT EXISTS (SELECT FROM unnest(f.proconfig) AS setting WHERE starts_with(setting, 'search_path='));
+    SELECT * INTO unsafe FROM idempotency_unsafe_triggers(relations);
     IF FOUND AND pg_has_role(to_regrole(quote_ident(idempotency_session_role())), quote_ident(current_user)::regrole,
                              'MEMBER') IS NOT TRUE THEN
         RAISE insufficient_privilege USING
-            MESSAGE = format('trigger "%s" of table "%s" cannot be deferred in this call', unsafe.tgname,
+            MESSAGE = format('trigger "%s" of table "%s" cannot be deferred in this call', unsafe.name,
                              unsafe.relation),
             DETAIL = 'At COMMIT the trigger would run with the caller''s search_path.',
             HINT = format('Schema-qualify the names in the trigger function, and set its search_path: '
-                          'ALTER FUNCTION %s.%I() SET search_path = pg_catalog, pg_temp;',
-                          unsafe.namespace, unsafe.proname);
+                          'ALTER FUNCTION %s SET search_path = pg_catalog, pg_temp;', unsafe.function);
     END IF;
     RETURN NULL;
 END $$;
@@ -131,5 +200,4 @@ END $$;
 -- misses a trigger that is newer than the transaction's snapshot.
 CREATE FUNCTION @extschema@.idempotency_check_triggers(VARIADIC relations regclass[]) RETURNS text
 LANGUAGE sql
-RETURN CASE WHEN @extschema@.idempotency_may_defer(relations)
-            THEN @extschema@.idempotency_reject_deferrable(relations) END;
+RETURN @extschema@.idempotency_reject_deferrable(@extschema@.idempotency_checked_tables(relations));
