@@ -15,6 +15,7 @@ CONTENTS = """
 ENABLE = "ALTER TABLE account ENABLE ROW LEVEL SECURITY;"
 FORCE = f"{ENABLE} ALTER TABLE account FORCE ROW LEVEL SECURITY;"
 OWN = "CREATE POLICY own ON account USING (account_id = 1);"
+QUOTES = r"""PERFORM E'\'', $q$'$q$ AS "'"; UPDATE ONLY"public".log SET id = 1; PERFORM 'x' """
 DEBIT = "debit_once(2, 'new', 1)"
 WRITES = [
     DEBIT,
@@ -76,6 +77,8 @@ def require_version_18(sh):
         f"{FORCE} {OWN} CREATE POLICY more_rows ON account TO tenant USING (account_id > 0)",
         f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT TO tenant USING (true)",
         f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT USING (current_user = 'tenant')",
+        f"""{FORCE} CREATE POLICY own ON account FOR UPDATE USING (account_id = 1);
+            CREATE POLICY reads ON account FOR SELECT TO tenant USING (account_id > 0)""",
         f"{FORCE} CREATE POLICY own ON account USING (current_user = 'tenant' OR account_id = 1)",
         f"""{ENABLE} CREATE POLICY all_rows ON account USING (true);
             CREATE POLICY own ON account AS RESTRICTIVE USING (account_id = 1)""",
@@ -87,6 +90,7 @@ def require_version_18(sh):
         "owner_has_more",
         "owner_reads_all",
         "reader_tested",
+        "caller_reads_nothing",
         "current_user",
         "restrictive",
     ],
@@ -181,9 +185,11 @@ def writing_trigger(code):
     [
         ("insert into PUBLIC.log(id) values (1)", ""),
         ('PERFORM public."Write" ()', ""),
+        ("INSERT INTO log VALUES (1)", "ALTER FUNCTION public.on_debit SET search_path = public, idempotency"),
+        (QUOTES, ""),
         ("UPDATE parent SET id = 1", "CREATE TABLE parent (id int); ALTER TABLE public.log INHERIT parent"),
     ],
-    ids=["statement", "function", "child"],
+    ids=["statement", "function", "path", "quotes", "child"],
 )
 def test_deferrable_trigger_on_a_table_that_a_trigger_writes_to(sh, code, tables):
     require_version_18(sh)
@@ -194,16 +200,25 @@ def test_deferrable_trigger_on_a_table_that_a_trigger_writes_to(sh, code, tables
     assert results(sh, attempt(DEBIT)) == ["00000 1"]
 
 
-def test_open_session_notices_a_trigger_on_such_a_table(sh):
+def test_open_session_notices_that_such_a_trigger_is_fixed(sh):
     require_version_18(sh)
-    query(sh, writing_trigger("INSERT INTO log VALUES (1)").replace(trigger_on("public.log"), ""))
-    script = f"{attempt(DEBIT) * 7} \\! psql -qX -U tenant -c '{trigger_on('log')}'\n{attempt(DEBIT)}"
-    assert results(sh, script) == ["00000 1"] * 7 + ["42501 0"]
+    query(sh, writing_trigger("INSERT INTO public.log VALUES (1)"))
+    fix = "ALTER FUNCTION public.audit SET search_path = pg_catalog"
+    script = f"{attempt(DEBIT)} \\! psql -qX -U tenant -c '{fix}'\n{attempt(DEBIT)}"
+    assert results(sh, script) == ["42501 0", "00000 1"]
 
 
-def test_table_that_a_trigger_only_mentions_is_not_checked(sh):
-    code = """PERFORM FROM public.log FOR UPDATE; INSERT INTO idempotency.log VALUES (1); -- UPDATE public.log
-              /* DELETE FROM public.log */ RAISE DEBUG 'cannot update public.log'"""
+@pytest.mark.parametrize(
+    "code",
+    [
+        "PERFORM FROM public.log FOR UPDATE; -- UPDATE public.log\n /* UPDATE public.log */ NULL",
+        "RAISE DEBUG 'cannot update public.log'",
+        "INSERT INTO log VALUES (1)",
+        "DELETE FROM public.log",
+    ],
+    ids=["comment", "literal", "other_schema", "other_event"],
+)
+def test_trigger_that_another_trigger_cannot_queue_is_allowed(sh, code):
     query(sh, writing_trigger(code))
     assert results(sh, attempt(DEBIT)) == ["00000 1"]
 

@@ -8,8 +8,8 @@ BEGIN
         BEGIN
             EXECUTE COALESCE(locks[1], '');
             FOREACH definition SLICE 1 IN ARRAY definitions LOOP
-                IF definition[1] ~ ('^FUNCTION idempotency_(sql_parts|words|drift|added_triggers|named_in|'
-                                    || 'written_tables|unsafe_triggers)[(]') THEN
+                IF definition[1] ~ ('^FUNCTION idempotency_(sql_parts|words|drift|unquote|named_in|'
+                                    || '(added|reached|unsafe)_triggers)[(]') THEN
                     -- The comparison below needs the new versions of these functions.
                     EXECUTE definition[2];
                 ELSIF starts_with(definition[1], 'VIEW ') AND installed_version = '@version@'
