@@ -15,7 +15,7 @@ CONTENTS = """
 ENABLE = "ALTER TABLE account ENABLE ROW LEVEL SECURITY;"
 FORCE = f"{ENABLE} ALTER TABLE account FORCE ROW LEVEL SECURITY;"
 OWN = "CREATE POLICY own ON account USING (account_id = 1);"
-QUOTES = r"""PERFORM E'\'', $q$'$q$ AS "'"; UPDATE ONLY"public".log SET id = 1; PERFORM 'x' """
+QUOTES = r"""PERFORM E'\'', $q$'%1$s$q$ AS "'"; UPDATE ONLY"public".log SET id = 1; PERFORM 'x', $q$y$q$"""
 DEBIT = "debit_once(2, 'new', 1)"
 WRITES = [
     DEBIT,
@@ -79,6 +79,7 @@ def require_version_18(sh):
         f"{FORCE} {OWN} CREATE POLICY reads ON account FOR SELECT USING (current_user = 'tenant')",
         f"""{FORCE} CREATE POLICY own ON account FOR UPDATE USING (account_id = 1);
             CREATE POLICY reads ON account FOR SELECT TO tenant USING (account_id > 0)""",
+        f"{FORCE} {OWN} CREATE POLICY closed ON account AS RESTRICTIVE FOR SELECT TO app USING (false)",
         f"{FORCE} CREATE POLICY own ON account USING (current_user = 'tenant' OR account_id = 1)",
         f"""{ENABLE} CREATE POLICY all_rows ON account USING (true);
             CREATE POLICY own ON account AS RESTRICTIVE USING (account_id = 1)""",
@@ -91,6 +92,7 @@ def require_version_18(sh):
         "owner_reads_all",
         "reader_tested",
         "caller_reads_nothing",
+        "caller_is_denied",
         "current_user",
         "restrictive",
     ],

@@ -61,8 +61,9 @@ BEGIN
          WHERE NOT pg_has_role(caller, owner, 'MEMBER')
            AND (NOT is_forced
                 -- The caller may read no account, so the owner's policies would show it too much.
-                OR NOT EXISTS (SELECT FROM idempotency_policies(caller, 'r') AS p
-                                WHERE p.is_permissive AND p.conditions[1] <> 'false')
+                OR (SELECT bool_or(p.is_permissive AND p.conditions[1] <> 'false')
+                           AND bool_and(p.is_permissive OR p.conditions[1] <> 'false')
+                      FROM idempotency_policies(caller, 'r') AS p) IS NOT TRUE
                 OR EXISTS (
                 SELECT FROM unnest('{r,w}'::"char"[]) AS c, idempotency_limiting_policies(caller, c) AS p
                  WHERE p.tests_role OR ARRAY(SELECT name FROM idempotency_limiting_policies(caller, c) ORDER BY 1)
