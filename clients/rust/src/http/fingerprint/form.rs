@@ -35,12 +35,18 @@ impl Pairs {
 pub(super) fn digest(form: &[u8]) -> Sha256 {
     let form: Vec<u8> = form.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
     let mut pairs = Pairs::default();
-    for pair in form.split(|&byte| byte == b'&').filter(|pair| !pair.is_empty()) {
-        let mut halves = pair.splitn(2, |&byte| byte == b'=');
-        let mut next = || percent_decode(halves.next().unwrap_or_default());
-        pairs.push(next(), next());
+    for (name, value) in fields(&form) {
+        pairs.push(percent_decode(name), percent_decode(value));
     }
     pairs.digest()
+}
+
+/// Splits a query or a URL-encoded body into names and values, without decoding them.
+pub(super) fn fields(form: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    form.split(|&byte| byte == b'&').filter(|pair| !pair.is_empty()).map(|pair| {
+        let mut halves = pair.splitn(2, |&byte| byte == b'=');
+        (halves.next().unwrap_or_default(), halves.next().unwrap_or_default())
+    })
 }
 
 /// Percent-encodes all but letters, digits and `_.~/-`. Both branches use an array of three, to have the same type.

@@ -3,6 +3,7 @@
 mod form;
 mod json;
 mod multipart;
+mod password;
 
 use axum::body::Bytes;
 use axum::extract::OriginalUri;
@@ -61,23 +62,25 @@ impl PartialEq for Secret {
 
 impl Fingerprint {
     pub(crate) async fn new(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
+        // A nested router sees only the rest of the path.
+        let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
+        let (query, is_plain) = (uri.query().unwrap_or_default().as_bytes(), secret.is_none());
+        reject_password(is_plain && password::in_form(query))?;
         // A compressed body is compared as it was sent.
         let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
         let body = if bytes.len() <= MAX_INLINE_BYTES {
-            body_digest(content_type.unwrap_or_default(), bytes)
+            body_digest(content_type.unwrap_or_default(), bytes, is_plain)
         } else {
             let content_type = content_type.unwrap_or_default().to_owned();
             // Waiting for Tokio's blocking pool is safe only because this request has no transaction yet. Otherwise,
             // requests that wait for its locks could occupy every thread of that pool, which would be a deadlock.
-            let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes)).await;
+            let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes, is_plain)).await;
             computed.map_err(|it| Error::Unavailable(Detail::caused("a background computation was interrupted", it)))?
         };
-        // A nested router sees only the rest of the path.
-        let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
         let mut fingerprint = Self {
             method: request.method.to_string(),
             path: form::escape(percent_decode(uri.path().as_bytes())).map(char::from).collect(),
-            query: label("form", form::digest(uri.query().unwrap_or_default().as_bytes())),
+            query: label("form", form::digest(query)),
             body: body?,
         };
         if let Some(secret) = secret {
@@ -88,21 +91,34 @@ impl Fingerprint {
     }
 }
 
-fn body_digest(content_type: &str, body: Bytes) -> Result<String, Error> {
+/// `is_plain` says that no secret will protect the digest.
+fn body_digest(content_type: &str, body: Bytes, is_plain: bool) -> Result<String, Error> {
     let media = media_type(content_type);
-    let parsed = body.len() <= MAX_PARSED_BYTES;
     if media == "multipart/form-data" {
-        Ok(label("multipart", multipart::digest(content_type, body)?))
-    } else if parsed && media == "application/x-www-form-urlencoded" {
+        let (hash, has_password) = multipart::digest(content_type, body)?;
+        reject_password(is_plain && has_password)?;
+        return Ok(label("multipart", hash));
+    }
+    let is_form = media == "application/x-www-form-urlencoded";
+    let is_json = media == "application/json" || media.ends_with("+json");
+    reject_password(is_plain && (is_form && password::in_form(&body) || is_json && password::in_json(&body)))?;
+    let parsed = body.len() <= MAX_PARSED_BYTES;
+    if parsed && is_form {
         Ok(label("form", form::digest(&body)))
     } else if parsed
-        && (media == "application/json" || media.ends_with("+json"))
+        && is_json
         && let Some(hash) = json::digest(&body)
     {
         Ok(label("json", hash))
     } else {
         Ok(label("bytes", Sha256::new_with_prefix(&body)))
     }
+}
+
+fn reject_password(is_exposed: bool) -> Result<(), Error> {
+    let message = "the request has a password, which could be guessed from its stored digest; set fingerprint_secret \
+        on the route's IdempotencyLayer. See stored-format.md#fingerprint-secret in the manual.";
+    if is_exposed { Err(Error::configuration(message)) } else { Ok(()) }
 }
 
 fn label(kind: &str, hash: Sha256) -> String {

@@ -7,12 +7,14 @@ use futures_util::{FutureExt, stream};
 use sha2::{Digest, Sha256};
 
 use super::form::{Pairs, hex};
+use super::password::{self, VALUE_BYTES};
 use crate::database::{Detail, Error};
 use crate::http::encoding::{content_type, media_type};
 
 const MAX_PARTS: usize = 100_000;
 
-pub(super) fn digest(content_type: &str, body: Bytes) -> Result<Sha256, Error> {
+/// Returns the digest, and whether a field is a password.
+pub(super) fn digest(content_type: &str, body: Bytes) -> Result<(Sha256, bool), Error> {
     // The whole body is available, so the parser waits only if the form is truncated.
     let Some(Ok(mut parts)) = parse(content_type, body).now_or_never() else {
         return Err(Error::InvalidArgument(Detail::new("the multipart body is malformed")));
@@ -20,16 +22,18 @@ pub(super) fn digest(content_type: &str, body: Bytes) -> Result<Sha256, Error> {
     if parts.len() > MAX_PARTS {
         return Err(Error::RequestTooLarge(Detail::new(format!("the request body has more than {MAX_PARTS} parts"))));
     }
+    let has_password = parts.iter().any(|part| part.is_password);
     parts.sort_by_key(|part| part.is_file);
     let mut pairs = Pairs::default();
     for part in parts {
         pairs.push(part.name.bytes(), part.value.bytes());
     }
-    Ok(pairs.digest())
+    Ok((pairs.digest(), has_password))
 }
 
 struct Part {
     is_file: bool,
+    is_password: bool,
     name: String,
     value: String,
 }
@@ -42,8 +46,9 @@ async fn parse(header: &str, body: Bytes) -> multer::Result<Vec<Part>> {
     while parts.len() <= MAX_PARTS
         && let Some(mut field) = form.next_field().await?
     {
-        let mut content = Sha256::new();
+        let (mut content, mut start) = (Sha256::new(), Vec::new());
         while let Some(chunk) = field.chunk().await? {
+            start.extend(chunk.iter().take(VALUE_BYTES - start.len()));
             content.update(chunk);
         }
         let mut value = hex(content.finalize());
@@ -52,7 +57,9 @@ async fn parse(header: &str, body: Bytes) -> multer::Result<Vec<Part>> {
             let media = media_type(content_type(field.headers()).unwrap_or_default());
             value = format!("{value} {} {file}", if media.is_empty() { "text/plain" } else { &media });
         }
-        parts.push(Part { is_file: !file.is_empty(), name: field.name().unwrap_or_default().into(), value });
+        let (is_file, name) = (!file.is_empty(), field.name().unwrap_or_default());
+        let is_password = !is_file && password::in_field(name.as_bytes(), &start);
+        parts.push(Part { is_file, is_password, name: name.into(), value });
     }
     Ok(parts)
 }
