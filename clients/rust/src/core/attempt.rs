@@ -152,6 +152,7 @@ pub async fn attempt<R: IntoCompletion>(
     // Tasks that each hold a connection and wait for a second one can exhaust the pool.
     transaction::require_no_transaction("attempt", "its record must commit before the provider is called")?;
     checks::lease(key.lease)?;
+    key.check()?;
     let request = statements::encode_request(request)?;
     // The token stays empty until `acquired` reads the one that the database generates.
     let mut worker = Worker::new(pool.clone(), key, String::new(), /* autocommit */ false);
@@ -171,7 +172,9 @@ pub async fn attempt<R: IntoCompletion>(
     if !statements::is_acquired(&row) {
         statements::prepare_replay(&mut transaction, &key.options).await?;
         transaction.commit().await?;
-        return statements::require_finished(&row).and_then(|()| statements::outcome(&row));
+        statements::require_finished(&row)?;
+        key.check_replay(&request)?;
+        return statements::outcome(&row);
     }
     worker.acquired(&row, sent)?;
     let worker = Arc::new(worker);

@@ -7,7 +7,7 @@ use sqlx::{Acquire, PgConnection, Postgres};
 
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, IN_TRANSACTION, Transaction};
-use crate::database::{Error, IntoCompletion, Key, Message, Outcome};
+use crate::database::{Error, IntoCompletion, Key, Message, Outcome, names};
 
 /// Runs `work` once per key, in the transaction that stores its response. A retry returns the stored response.
 ///
@@ -58,10 +58,12 @@ pub fn once<'a, 'c: 'a, R: IntoCompletion, E: From<Error>>(
 ) -> impl Future<Output = Result<Outcome<R::Response>, E>> {
     let (connection, request) = (transaction::acquire(database), statements::encode_request(request));
     async move {
+        key.check()?;
         let request = request?;
         let mut transaction = Transaction::begin(connection.await.map_err(Error::from)?, "BEGIN").await?;
         let result: Result<_, E> = async {
             if let Some(stored) = statements::reserve(&mut transaction, &key, &request).await? {
+                key.check_replay(&request)?;
                 return Ok(statements::outcome(&stored)?);
             }
             let response = IN_TRANSACTION.scope(Cell::new(true), work(transaction.connection())).await?;
@@ -98,6 +100,8 @@ pub fn consume<'a, 'c: 'a, E: From<Error>>(
 ) -> impl Future<Output = Result<bool, E>> {
     let (connection, content) = (transaction::acquire(database), statements::encode_request(content));
     async move {
+        names::check("subscriber", &message.subscriber)?;
+        names::check("message ID", &message.id)?;
         let content = content?;
         let mut transaction = Transaction::begin(connection.await.map_err(Error::from)?, "BEGIN").await?;
         let result: Result<_, E> = async {
@@ -106,6 +110,8 @@ pub fn consume<'a, 'c: 'a, E: From<Error>>(
                 transaction.forbid_commit().await?;
                 IN_TRANSACTION.scope(Cell::new(true), work(transaction.connection())).await?;
                 transaction.allow_commit().await?;
+            } else {
+                names::check_repeated("message ID", &message.id, &content)?;
             }
             Ok(first)
         }

@@ -3,6 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use super::errors::Error;
+use super::names;
+
 pub(crate) const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug)]
@@ -68,6 +71,10 @@ pub struct Key {
 impl Key {
     /// `scope` is the authenticated user or tenant, `operation` is a name with a version, and `key` is chosen by the
     /// client. Each has 1 to 255 bytes; otherwise the call fails with [`InvalidArgument`](crate::Error).
+    ///
+    /// A scope or key such as `undefined` or `None` comes from a missing value, and the call fails with
+    /// [`Configuration`](crate::Error). If it only ends in such a word, as `feature/null` does, the replay fails instead,
+    /// but for a key only if the request is `()` or `None`.
     pub fn new(scope: impl Display, operation: impl Into<String>, key: impl Display) -> Self {
         Self {
             scope: scope.to_string(),
@@ -86,6 +93,18 @@ impl Key {
         self.lease = lease;
         self
     }
+
+    /// Not part of `new`, because a recovery must be able to name any stored key.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        names::check("scope", &self.scope)?;
+        names::check("key", &self.key)
+    }
+
+    /// Fails if the stored outcome may be that of an unrelated call. `request` is JSON.
+    pub(crate) fn check_replay(&self, request: &str) -> Result<(), Error> {
+        names::check_repeated_scope(&self.scope)?;
+        names::check_repeated("key", &self.key, request)
+    }
 }
 
 /// Identifies a message for [`consume`](crate::consume).
@@ -99,6 +118,7 @@ pub struct Message {
 
 impl Message {
     /// `subscriber` names one handler, and `id` is the same on every delivery. Each has 1 to 255 bytes.
+    /// An `id` from a missing value is rejected like a [key](Key::new).
     pub fn new(subscriber: impl Into<String>, id: impl Display) -> Self {
         Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
     }

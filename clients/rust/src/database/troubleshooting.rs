@@ -18,6 +18,7 @@ impl Mistake {
     pub const OPTION: Self = Self("an-option-is-rejected");
     pub const BODY_READ: Self = Self("the-request-body-was-already-read");
     pub const SCOPE: Self = Self("a-scope-is-rejected");
+    pub const NAME: Self = Self("a-key-or-message-id-is-rejected");
     pub const HANDLER: Self = Self("a-handler-cannot-run-in-the-transaction");
     pub const CLIENT_ERROR: Self = Self("a-4xx-response-follows-a-write");
     pub const BYPASS: Self = Self("a-write-bypasses-the-transaction");

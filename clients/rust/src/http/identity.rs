@@ -37,6 +37,7 @@ pub(crate) async fn identify(
     let Some(scope) = scope(config, request).transpose() else { return Ok(Identity::Ignored) };
     let key = scope.and_then(|scope| {
         let key = Key::new(scope, &config.operation, config.key_source.read(request)?);
+        key.check()?;
         Ok(Key { options: config.options.clone(), lease: config.lease, ..key })
     });
     if has_key {

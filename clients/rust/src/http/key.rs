@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::http::Method;
 use axum::http::request::Parts;
 
-use crate::database::{Detail, Error};
+use crate::database::{Detail, Error, names};
 
 type KeyFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
@@ -46,7 +46,15 @@ impl KeySource {
 
     /// Returns the key, and fails if there is none. The database checks its length.
     pub fn read(&self, request: &Parts) -> Result<String, Error> {
-        let invalid = |message| Error::InvalidKey(Detail::new(message));
+        let key = self.parse(request)?;
+        // `null` is a doubtful name elsewhere, but a client can choose another key.
+        match names::missing(&key).or((key == "null").then_some("null")) {
+            Some(word) => Err(invalid(format!("the idempotency key contains {word}; send a unique value"))),
+            None => Ok(key),
+        }
+    }
+
+    fn parse(&self, request: &Parts) -> Result<String, Error> {
         if let Some(function) = &self.function {
             return match function(request) {
                 None => Err("is required"),
@@ -64,6 +72,10 @@ impl KeySource {
         };
         key.map_err(|fault| invalid(format!("the {} header {fault}", self.header)))
     }
+}
+
+fn invalid(message: String) -> Error {
+    Error::InvalidKey(Detail::new(message))
 }
 
 /// Returns false for the methods whose keys are ignored. In HTTP/2, `CONNECT` opens a WebSocket.

@@ -6,7 +6,7 @@ use crate::database::{Error, Mistake};
 /// [`Scope::UNPROTECTED`].
 ///
 /// `None` or a blank string results in status 500, because users who shared a scope would receive each other's
-/// responses.
+/// responses. So does a [missing value](crate::Key::new) that was formatted into the string.
 #[derive(Clone, Debug)]
 pub struct Scope(Option<String>);
 

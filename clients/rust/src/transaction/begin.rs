@@ -135,11 +135,12 @@ impl Slot {
         }
         let key_ignored = matches!(identity, Identity::Ignored);
         let mut key = None;
-        if let Identity::Keyed(reserved, fingerprint) = identity
-            && let Some(row) = statements::reserve(&mut transaction, key.insert(reserved), &fingerprint).await?
-        {
-            transaction.commit().await?;
-            return stored::replay(row, &request.headers, config.max_response_bytes).await.map(State::Replayed);
+        if let Identity::Keyed(reserved, fingerprint) = identity {
+            if let Some(row) = statements::reserve(&mut transaction, &reserved, &fingerprint).await? {
+                transaction.end(reserved.check_replay(&fingerprint)).await?;
+                return stored::replay(row, &request.headers, config.max_response_bytes).await.map(State::Replayed);
+            }
+            key = Some(reserved);
         }
         Ok(State::Open(Open {
             transaction,

@@ -21,6 +21,7 @@ mod handler_ends;
 mod install;
 mod layer;
 mod manual;
+mod names;
 mod nesting;
 mod once;
 mod options;
