@@ -1,11 +1,14 @@
 //! The rule for a layer that runs inside another one. The inner options never apply to a key that the outer layer
 //! holds, because a retry across a change of the layers would then be a new key of another operation.
 
+use std::sync::Arc;
+
 use axum::http::request::Parts;
 
 use crate::attempt::current::CurrentAttempt;
 use crate::database::{Error, Mistake};
 use crate::http::key::{KeyRequired, takes_key};
+use crate::http::nested_scope::{self, route};
 use crate::http::{Config, Mode};
 use crate::transaction::begin::{Role, Slot};
 
@@ -13,13 +16,13 @@ const EXEMPT: &str = "the route's layer runs inside another layer, which would p
     exempts; exempt the route from the outer layer too";
 
 /// Returns true if an outer layer holds the key, so that the inner layer must pass the request on unchanged. Fails if
-/// an essential option then differs, which leaves the key free, and warns of any other difference.
-pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -> Result<bool, Error> {
+/// the scope or an essential option then differs, and warns of any other difference.
+pub(super) fn yields_to_outer(inner: &Arc<Config>, role: Role, request: &mut Parts) -> Result<bool, Error> {
     let Some(outer) = request.extensions.get::<Slot>() else { return Ok(false) };
-    let (config, attempt) = (&*outer.config, request.extensions.get::<CurrentAttempt>());
+    let config = &*outer.config;
     let holds_key = match (config.mode, outer.role) {
         (_, Role::Exempt) => return Ok(false),
-        (Mode::Attempt, _) => attempt.is_some(),
+        (Mode::Attempt, _) => request.extensions.get::<CurrentAttempt>().is_some(),
         (_, Role::Router) => takes_key(&request.method) && (config.required || config.key_source.is_present(request)),
         // The route's stored keys have the inner layer's scope and operation.
         _ => false,
@@ -35,13 +38,15 @@ pub(super) fn yields_to_outer(inner: &Config, role: Role, request: &mut Parts) -
         ),
     };
     if holds_key && !essential.is_empty() {
-        attempt.inspect(|attempt| attempt.not_performed());
         return Err(Mistake::NESTING.error(&format!("{}: {}", route(request), message(&essential))));
     } else if role != Role::Exempt && !names.is_empty() {
         inner.warn(request.extensions.get(), Mistake::NESTING, &message(&names));
     }
-    if holds_key && inner.required {
-        request.extensions.insert(KeyRequired);
+    if holds_key {
+        nested_scope::enter(inner, request)?;
+        if inner.required {
+            request.extensions.insert(KeyRequired);
+        }
     }
     Ok(holds_key)
 }
@@ -59,11 +64,6 @@ fn is_essential(name: &str, outer: &Config, inner: &Config) -> bool {
         "rollback_client_errors" => (outer.rollback_client_errors, inner.rollback_client_errors) != (None, Some(true)),
         _ => false,
     }
-}
-
-/// Returns the route's pattern, for messages. The path itself could contain the client's data.
-fn route(request: &Parts) -> &str {
-    request.extensions.get().map_or("a fallback", axum::extract::MatchedPath::as_str)
 }
 
 /// Returns the names of the options that differ. Functions and `attempt_pool` are not compared.

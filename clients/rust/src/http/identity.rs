@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use super::events::{Observer, RequestOutcome};
 use super::fingerprint::Fingerprint;
 use super::key::KeyRequired;
+use super::nested_scope::{self, HeldScope};
 use super::options::Config;
 use super::upload::Upload;
 use crate::database::{Error, Key, Mistake, statements};
@@ -26,7 +27,7 @@ pub(crate) const IGNORED_KEY: &str = "an idempotency key was ignored, because th
 /// valid scope and key. `upload` is the body as the layer received it.
 pub(crate) async fn identify(
     config: &Config,
-    request: &Parts,
+    request: &mut Parts,
     upload: &Upload,
     observer: &Observer,
 ) -> Result<Identity, Response> {
@@ -45,6 +46,7 @@ pub(crate) async fn identify(
     }
     let identity = async {
         let key = key.map_err(Error::into_response)?;
+        request.extensions.insert(HeldScope(key.scope.clone()));
         let body = upload.read(request).await?;
         let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref()).await;
         let encoded = fingerprint.and_then(|fingerprint| statements::encode_request(&fingerprint));
@@ -53,13 +55,15 @@ pub(crate) async fn identify(
     identity.await.inspect_err(|error: &Response| observer.set_by_status(error.status(), RequestOutcome::Rejected))
 }
 
-/// Calls the scope function and validates its result. Returns `None` for an unprotected request.
+/// Calls the scope functions and validates their results. Returns `None` for an unprotected request.
 pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, Error> {
-    let required = config.required || request.extensions.get::<KeyRequired>().is_some();
-    match (config.scope)(request).validate()? {
-        None if required || config.scope_setting.is_some() => {
-            Err(Mistake::SCOPE.error("Scope::UNPROTECTED conflicts with required and scope_setting"))
-        }
+    let conflict = || Mistake::SCOPE.error("Scope::UNPROTECTED conflicts with required and scope_setting");
+    let own = (config.scope)(request).validate()?;
+    if own.is_none() && (config.required || config.scope_setting.is_some()) {
+        return Err(conflict());
+    }
+    match nested_scope::resolve(own, request)? {
+        None if request.extensions.get::<KeyRequired>().is_some() => Err(conflict()),
         scope => Ok(scope),
     }
 }

@@ -6,6 +6,7 @@ pub mod fingerprint;
 pub mod identity;
 pub mod key;
 mod mode;
+pub mod nested_scope;
 pub mod options;
 pub mod problem;
 pub mod response;

@@ -77,7 +77,7 @@ impl Slot {
     }
 
     /// Begins the transaction, and reserves or replays the key, unless that has been done.
-    pub async fn acquire(&mut self, request: &Parts) -> Result<OwnedMutexGuard<State>, Response> {
+    pub async fn acquire(&mut self, request: &mut Parts) -> Result<OwnedMutexGuard<State>, Response> {
         let reject = |message| Mistake::HANDLER.error(message).into_response();
         let state = self.state.upgrade().ok_or_else(|| reject("Tx was extracted after its request had ended"))?;
         let mut state = state.try_lock_owned().map_err(|_| {
@@ -109,7 +109,7 @@ impl Slot {
     }
 
     /// Identifies the request, and waits for its body even without a key, so that a slow upload holds no connection.
-    async fn identify(&self, request: &Parts, observer: &Observer) -> Result<Identity, Response> {
+    async fn identify(&self, request: &mut Parts, observer: &Observer) -> Result<Identity, Response> {
         let Some(upload) = &self.upload else { return Ok(Identity::NoKey) };
         let identity = match (self.config.mode, self.role) {
             (Mode::Attempt, _) | (_, Role::Exempt) => Identity::NoKey,

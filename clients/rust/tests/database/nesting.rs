@@ -8,8 +8,9 @@
 
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::{Router, routing::post};
+use axum::extract::{FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::{Router, middleware, routing::post};
 use pg_idempotency::Error;
 use pg_idempotency::axum::{
     CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, RouterLayer, Scope, Tx, UnusedTransaction,
@@ -96,14 +97,14 @@ async fn nonessential_difference_is_logged_once_and_ignored() {
     }
 }
 
-/// These differences are not conflicts: functions (the scope and `is_failure`), which are not compared; the case of the
-/// header's name; and `required` on the outer layer only.
+/// These differences are not conflicts: another function with the same scope; `is_failure`, which is not compared; the
+/// case of the header's name; and `required` on the outer layer only.
 #[tokio::test]
 async fn compatible_options_cause_no_warning() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode).required(true).fingerprint_secret("secret").unwrap();
-        let inner = IdempotencyLayer::new(database.pool.clone(), |_| -> i64 { panic!("scope was called") });
+        let inner = IdempotencyLayer::new(database.pool.clone(), |_| "ada");
         let inner = inner.mode(mode).key_header("idempotency-key").is_failure(|_| true);
         let app = nested(&outer, inner.fingerprint_secret("secret").unwrap());
         assert_protected_once(&database, &app, mode.as_str()).await;
@@ -249,20 +250,52 @@ async fn inner_exemption_applies_if_the_outer_layer_holds_no_key() {
 
 /// The outer layer's scope is `UNPROTECTED`, as for a guest, but the route's layer has a scope.
 #[tokio::test]
-async fn guest_route_must_be_exempt_in_transaction_mode() {
+async fn guest_route_is_protected_in_its_own_scope() {
     let database = Database::new(1).await;
-    for (mode, exempt, expected_orders) in [
-        // The outer layer claims no key, or exempts the request, so the inner layer protects it.
-        (Mode::Attempt, false, 1),
-        (Mode::Transaction, true, 1),
-        // The inner layer yields before `Tx` evaluates the outer scope. The key is then ignored: a retry writes again.
-        (Mode::Transaction, false, 2),
-    ] {
-        let (key, (log, _guard)) = (format!("{mode:?} {exempt}"), Log::capture());
+    for (mode, _) in MODES {
         let outer = IdempotencyLayer::new(database.pool.clone(), |_| Scope::UNPROTECTED).mode(mode);
-        let app = route(database.layer().mode(mode)).route_layer(outer.exempt(move |_| exempt)).layer(CaptureLayer);
-        assert_eq!([send(&app, keyed(&key)).await.status, send(&app, keyed(&key)).await.status], [200, 200]);
-        assert_eq!(database.take_orders().await.len(), expected_orders, "{key}");
-        assert_eq!(log.count("key was ignored"), usize::from(!exempt), "{key}");
+        assert_protected_once(&database, &nested(&outer, database.layer().mode(mode)), mode.as_str()).await;
     }
+}
+
+#[tokio::test]
+async fn another_scope_fails_and_frees_the_key() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        for (name, scope) in [("narrower", Scope::from("ada:bob")), ("guest", Scope::UNPROTECTED)] {
+            let (outer, key, (log, _guard)) = (database.layer().mode(mode), format!("{mode:?} {name}"), Log::capture());
+            let inner = IdempotencyLayer::new(database.pool.clone(), move |_| scope.clone()).mode(mode);
+            let response = send(&nested(&outer, inner), keyed(&key)).await;
+            assert_eq!((response.status, log.count("has another scope")), (500, 1), "{key}");
+            assert_protected_once(&database, &nested(&outer, outer.clone()), &key).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_scope_fails_after_middleware_has_reserved_the_key() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let inner = IdempotencyLayer::new(database.pool.clone(), |_| "ada:bob").mode(Mode::Transaction);
+    let app = route(inner).route_layer(middleware::from_extractor::<Tx>()).route_layer(router_layer(&database.layer()));
+    assert_eq!((send(&app, keyed("k")).await.status, log.count("has another scope")), (500, 1));
+}
+
+#[tokio::test]
+async fn scopes_are_compared_after_the_extractors_that_precede_tx() {
+    #[derive(Clone)]
+    struct User(&'static str);
+
+    impl<S: Sync> FromRequestParts<S> for User {
+        type Rejection = ();
+
+        async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, ()> {
+            Ok(request.extensions.get_or_insert(Self("ada")).clone())
+        }
+    }
+
+    let database = Database::new(1).await;
+    let inner = IdempotencyLayer::new(database.pool.clone(), |request| request.extensions.get().map(|User(id)| *id));
+    let route = post(async |_: User, tx: Tx| order(tx).await).route_layer(inner.mode(Mode::Transaction));
+    let app = Router::new().route("/", route).route_layer(router_layer(&database.layer()));
+    assert_protected_once(&database, &app, "k").await;
 }
