@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{Either, select};
 use sqlx::PgPool;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::timeout;
 
 const MAX_CONNECTIONS: u32 = 4;
 
@@ -34,5 +35,20 @@ impl DerivedPool {
         // The application may have rotated its password.
         pool.set_connect_options(settings);
         pool.clone()
+    }
+}
+
+/// Limits concurrent claims to one fewer than the pool's connections. Otherwise a renewal would wait behind a whole burst
+/// of new requests and replays.
+#[derive(Clone, Default)]
+pub(crate) struct ClaimSlots(Arc<OnceLock<Semaphore>>);
+
+impl ClaimSlots {
+    /// Waits for a slot as long as `pool` waits for a connection.
+    pub async fn acquire(&self, pool: &PgPool) -> sqlx::Result<SemaphorePermit<'_>> {
+        let options = pool.options();
+        let slots = self.0.get_or_init(|| Semaphore::new(options.get_max_connections().max(2) as usize - 1));
+        let acquired = timeout(options.get_acquire_timeout(), slots.acquire()).await;
+        acquired.ok().and_then(Result::ok).ok_or(sqlx::Error::PoolTimedOut)
     }
 }

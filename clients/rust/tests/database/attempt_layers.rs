@@ -1,12 +1,16 @@
 //! Attempt mode together with other layers, and the resources of a layer.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use axum::middleware;
 use axum::response::Redirect;
 use axum::{Router, routing::post};
+use futures_util::future::join_all;
 use pg_idempotency::axum::CaptureLayer;
+use sqlx::Executor;
 
-use crate::support::{Database, app, keyed, send};
+use crate::support::{Database, Gate, app, keyed, send};
 
 #[tokio::test]
 async fn success_that_middleware_replaces_with_a_redirect_is_not_stored() {
@@ -23,4 +27,39 @@ async fn dropped_layer_closes_its_connections() {
     assert_eq!(send(&app(async || {}, database.attempt_layer()), keyed("k")).await.status, 200);
     let open = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'app'";
     database.until(open, "0").await;
+}
+
+#[tokio::test]
+async fn burst_of_claims_leaves_a_connection_for_renewals() {
+    let (database, gate) = (Database::new(4).await, Gate::new());
+    let block_claims = "CREATE FUNCTION block() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS
+            'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NEW; END';
+        CREATE TRIGGER block BEFORE INSERT ON idempotency.idempotency_record FOR EACH ROW
+            WHEN (NEW.request_key LIKE 'burst%') EXECUTE FUNCTION block()";
+    database.observer.execute(block_claims).await.unwrap();
+    let derived = database.attempt_layer().lease(Duration::from_millis(300));
+    for (name, layer) in [("derived", derived.clone()), ("supplied", derived.attempt_pool(database.pool.clone()))] {
+        let inside = gate.clone();
+        let (slow, quick) = (app(async move || inside.pass().await, layer.clone()), app(async || {}, layer));
+        let mut lock = database.observer.begin().await.unwrap();
+        lock.execute("SELECT pg_advisory_xact_lock(1)").await.unwrap();
+        let burst = async {
+            gate.reached().await;
+            join_all((0..8).map(|number| send(&quick, keyed(format!("burst {name} {number}"))))).await
+        };
+        let await_renewal = async {
+            let blocked = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'advisory'";
+            database.until(&format!("SELECT count(*) >= 3 {blocked}"), "true").await;
+            // Twice, because the first renewal may have got its connection before the burst.
+            for _ in 0..2 {
+                let record = format!("FROM idempotency.find_attempt('ada', 'http:v1', '{name}')");
+                let before = database.text(&format!("SELECT lease_until {record}")).await;
+                database.until(&format!("SELECT lease_until > '{before}' {record}"), "true").await;
+            }
+            lock.rollback().await.unwrap();
+            gate.open();
+        };
+        let (_, responses, ()) = tokio::join!(send(&slow, keyed(name)), burst, await_renewal);
+        assert!(responses.iter().all(|response| response.status == 200), "{name}: {responses:?}");
+    }
 }
