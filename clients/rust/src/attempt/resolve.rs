@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use sqlx::{Acquire, Postgres};
 
 use crate::core::recovery::Decision;
-use crate::database::{Detail, Error, Key, statements, transaction};
+use crate::database::{Detail, Error, Key, json, statements, transaction};
 use crate::http::options::DEFAULT_MAX_RESPONSE_BYTES;
 use crate::http::response::read_body;
 use crate::http::{status, stored};
@@ -76,5 +76,5 @@ pub(super) async fn decision_for(response: Response) -> Result<Decision, Error> 
         return Err(Error::InvalidArgument(Detail::new(message)));
     }
     let body = read_body(body, DEFAULT_MAX_RESPONSE_BYTES).await?;
-    statements::encode_response(&stored::completion(&head, &body)).map(Decision::Completed)
+    json::encode_response(&stored::completion(&head, &body)).map(Decision::Completed)
 }

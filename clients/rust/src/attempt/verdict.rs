@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use sqlx::PgConnection;
 
 use crate::core::recovery::Record;
-use crate::database::{BoxError, Completion, Error, IntoCompletion, statements};
+use crate::database::{BoxError, Completion, Error, IntoCompletion, json};
 
 /// An unknown attempt, for which [`recover_attempts`](crate::axum::recover_attempts) needs a [`Verdict`].
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Recovered {
     ///
     /// [`Error::ResponseNotStored`] if it cannot be converted to JSON.
     pub fn value(response: impl IntoCompletion) -> Result<Self, Error> {
-        Ok(Self { response: Stored::Value(statements::encode_response(&response.into_completion())?), record: None })
+        Ok(Self { response: Stored::Value(json::encode_response(&response.into_completion())?), record: None })
     }
 
     /// Runs `record` after the verdict, in its transaction, unless a retry or another worker was faster. If it fails or

@@ -13,7 +13,7 @@ use super::lease::{Ending, Lease, Worker};
 use super::reconnect::{Wait, acquire_writable, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
-use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks};
+use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks, json};
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct Attempt {
 impl Attempt {
     /// Decodes the request as the first caller passed it. It can differ from yours in paths that the contract ignores.
     pub fn request<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        statements::decode("request", &self.request)
+        json::decode("request", &self.request)
     }
 
     /// Returns true if the outcome of an earlier run is unknown, so the provider may have acted. It is false on the
@@ -86,6 +86,8 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// the response is stored on a new one; `record` runs at most once. It can run after a recovery or a webhook has
 /// completed the attempt and written the same rows, so insert them with `ON CONFLICT DO NOTHING`. Such a run logs a
 /// warning.
+///
+/// A NUL or a lone surrogate in the response is stored and returned as U+FFFD. `record` receives the original.
 ///
 /// If the database is unavailable or read-only when `call` has returned a response or [`Failure::not_performed`], this
 /// keeps trying for one lease or 30 seconds, whichever is shorter. That limit does not end a first try. Once `record`
@@ -153,7 +155,7 @@ pub async fn attempt<R: IntoCompletion>(
     transaction::require_no_transaction("attempt", "its record must commit before the provider is called")?;
     checks::lease(key.lease)?;
     key.check()?;
-    let request = statements::encode_request(request)?;
+    let request = json::encode_request(request)?;
     // The token stays empty until `acquired` reads the one that the database generates.
     let mut worker = Worker::new(pool.clone(), key, String::new(), /* autocommit */ false);
     let mut connection = pool.acquire().await?;
@@ -222,7 +224,7 @@ async fn store<T: Serialize + DeserializeOwned>(
     completion: Completion<T>,
     record: impl AsyncFnOnce(&mut PgConnection, &T) -> Result<(), BoxError>,
 ) -> Result<Outcome<T>, Error> {
-    let encoded = statements::encode_response(&completion).map_err(|error| error.after_call(None))?;
+    let encoded = json::encode_response(&completion).map_err(|error| error.after_call(None))?;
     let status = encoded.http_status;
     let result = match wait.run(state(&encoded), || worker.fail_if_transient(status)).await {
         Ok(None) if encoded.refused => refuse(worker, wait, &encoded).await,

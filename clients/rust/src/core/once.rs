@@ -7,7 +7,7 @@ use sqlx::{Acquire, PgConnection, Postgres};
 
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, IN_TRANSACTION, Transaction};
-use crate::database::{Error, IntoCompletion, Key, Message, Outcome, names};
+use crate::database::{Error, IntoCompletion, Key, Message, Outcome, json, names};
 
 /// Runs `work` once per key, in the transaction that stores its response. A retry returns the stored response.
 ///
@@ -56,7 +56,7 @@ pub fn once<'a, 'c: 'a, R: IntoCompletion, E: From<Error>>(
     request: &(impl Serialize + ?Sized),
     work: impl AsyncFnOnce(&mut PgConnection) -> Result<R, E>,
 ) -> impl Future<Output = Result<Outcome<R::Response>, E>> {
-    let (connection, request) = (transaction::acquire(database), statements::encode_request(request));
+    let (connection, request) = (transaction::acquire(database), json::encode_request(request));
     async move {
         key.check()?;
         let request = request?;
@@ -98,7 +98,7 @@ pub fn consume<'a, 'c: 'a, E: From<Error>>(
     content: &(impl Serialize + ?Sized),
     work: impl AsyncFnOnce(&mut PgConnection) -> Result<(), E>,
 ) -> impl Future<Output = Result<bool, E>> {
-    let (connection, content) = (transaction::acquire(database), statements::encode_request(content));
+    let (connection, content) = (transaction::acquire(database), json::encode_request(content));
     async move {
         names::check("subscriber", &message.subscriber)?;
         names::check("message ID", &message.id)?;

@@ -9,7 +9,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, PgPool, Row};
 
 use crate::database::transaction::{self, Transaction};
-use crate::database::{BoxError, Completion, Error, Key, Mistake, Options, statements};
+use crate::database::{BoxError, Completion, Error, Key, Mistake, Options, json, statements};
 
 /// Large, because the database examines all unfinished attempts of the operation for each page.
 pub(crate) const PAGE_ROWS: u16 = 10_000;
@@ -40,7 +40,7 @@ impl Decision {
         statements::call(key, "replayed", "reconcile_attempt", "$4, $5, $6::jsonb, $7, $8::uuid")
             .bind(verdict)
             .bind(note)
-            .bind(completion.map(|completion| &completion.response))
+            .bind(completion.map(|completion| json::storable(&completion.response)))
             .bind(completion.map(|completion| i32::from(completion.http_status)))
             .bind(expected_token)
     }

@@ -9,7 +9,7 @@ use super::key::KeyRequired;
 use super::nested_scope::{self, HeldScope};
 use super::options::Config;
 use super::upload::Upload;
-use crate::database::{Error, Key, Mistake, statements};
+use crate::database::{Error, Key, Mistake, json};
 
 pub(crate) enum Identity {
     NoKey,
@@ -49,7 +49,7 @@ pub(crate) async fn identify(
         request.extensions.insert(HeldScope(key.scope.clone()));
         let body = upload.read(request).await?;
         let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref()).await;
-        let encoded = fingerprint.and_then(|fingerprint| statements::encode_request(&fingerprint));
+        let encoded = fingerprint.and_then(|fingerprint| json::encode_request(&fingerprint));
         Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
     };
     identity.await.inspect_err(|error: &Response| observer.set_by_status(error.status(), RequestOutcome::Rejected))

@@ -1,9 +1,13 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use pg_idempotency::axum::{Recovered, Verdict, recover_attempts};
 use pg_idempotency::{Attempt, Completion, Error, Failure, Key, Outcome, attempt, once};
+use serde_json::Value;
+use serde_json::value::RawValue;
 use sqlx::Executor;
 
+use crate::cases::{cases, text};
 use crate::support::{Database, Log, insert, key};
 
 async fn charge(
@@ -50,7 +54,7 @@ async fn only_a_declared_failure_releases_the_attempt() {
 async fn repeatable_attempt_keeps_its_provider_key() {
     let database = Database::new(1).await;
     let (key, mut provider_key) = (Key::new("ada", "repeatable:v1", "k"), String::new());
-    // PostgreSQL rejects the response, which must not be reported as the client's fault.
+    // PostgreSQL rejects the row that `record` inserts, which must not be reported as the client's fault.
     let rejected = charge(&database, &key, async |attempt| {
         provider_key = attempt.provider_key;
         Ok("\0".into())
@@ -104,4 +108,27 @@ async fn attempt_inside_once_is_rejected() {
         charge(&database, &key("k"), forbidden).await.map(|outcome| outcome.response)
     });
     assert!(matches!(nested.await, Err(Error::InTransaction(_))));
+}
+
+/// A `RawValue` can hold a lone surrogate, which a `String` cannot.
+#[tokio::test]
+async fn unstorable_characters_of_a_response_are_replaced() {
+    let Database { pool, .. } = &Database::new(1).await;
+    for (index, case) in cases("provider_results").iter().enumerate() {
+        let raw = RawValue::from_string(text(&case["json"]).into()).unwrap();
+        for (name, completion) in [("response", Completion::new(raw.clone())), ("refusal", Completion::refused(raw))] {
+            let key = key(format!("{name} {index}"));
+            let outcome = attempt(pool, key, &(), async |_| Ok(completion), async |_, _| Ok(())).await.unwrap();
+            assert_eq!(serde_json::from_str::<Value>(outcome.response.get()).unwrap(), case["stored"], "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn unstorable_characters_of_a_recovered_response_are_replaced() {
+    let database = Database::new(1).await;
+    charge(&database, &key("k"), async |_| Err("timeout".into())).await.unwrap_err();
+    let decide = async |_| Ok(Verdict::Recovered(Recovered::value(String::from("a\0b"))?));
+    recover_attempts(&database.pool, "order:v1", decide, Duration::ZERO, Default::default()).await.unwrap();
+    assert_eq!(charge(&database, &key("k"), forbidden).await.unwrap().response, "a\u{fffd}b");
 }
