@@ -7,7 +7,7 @@ use pg_idempotency::axum::{IdempotencyLayer, Tx};
 use pg_idempotency::{Error, Message, attempt, consume, once};
 use sqlx::Executor;
 
-use crate::support::{Database, key, keyed, send};
+use crate::support::{self, Database, key, keyed, send};
 
 fn app(layer: IdempotencyLayer, coding: &'static str, body: Vec<u8>) -> Router {
     Router::new().route("/", post(async move |_: Tx| ([("content-encoding", coding)], body))).route_layer(layer)
@@ -106,4 +106,33 @@ async fn durable_replays_emit_a_message() {
         END LOOP; END$$";
     database.observer.execute(revoke).await.unwrap();
     assert_eq!([succeed(false).await, succeed(true).await], [[true; 4], [false; 4]]);
+}
+
+/// With a synchronous standby, the SQL edition's replay waits in its commit. Here that commit fails instead, because
+/// `synchronous_standby_names` would affect the other tests. The extension waits in the statement itself.
+#[tokio::test]
+async fn replay_is_not_acknowledged_without_its_commit() {
+    if std::env::var("EDITION").as_deref() == Ok("extension") {
+        return;
+    }
+    let database = Database::new(1).await;
+    let routes = [database.layer(), database.attempt_layer()].map(|layer| support::app(async |_: Tx| {}, layer));
+    let pool = &database.pool;
+    let succeed = async || {
+        [
+            send(&routes[0], keyed("transaction")).await.status == 200,
+            send(&routes[1], keyed("attempt")).await.status == 200,
+            once(pool, key("once"), &(), async |_| Ok::<_, Error>(())).await.is_ok(),
+            consume(pool, Message::new("s", 1), &(), async |_| Ok::<_, Error>(())).await.is_ok(),
+            attempt(pool, key("attempt"), &(), async |_| Ok(()), async |_, _| Ok(())).await.is_ok(),
+        ]
+    };
+    let fail_at_commit = "CREATE TABLE twice (id int UNIQUE INITIALLY DEFERRED);
+        CREATE OR REPLACE FUNCTION idempotency.idempotency_await_standbys(is_attempt bool DEFAULT false) RETURNS text
+            LANGUAGE sql AS 'INSERT INTO public.twice VALUES (1), (1) RETURNING NULL'";
+    assert_eq!(succeed().await, [true; 5]);
+    database.observer.execute(fail_at_commit).await.unwrap();
+    assert_eq!(succeed().await, [false; 5]);
+    database.observer.execute("ALTER TABLE twice DROP CONSTRAINT twice_id_key").await.unwrap();
+    assert_eq!(succeed().await, [true; 5]);
 }
