@@ -15,9 +15,12 @@ use crate::database::{Error, IntoCompletion, Key, Message, Outcome, json, names}
 /// already open, the function uses a savepoint, and you must commit before you respond. Otherwise it commits. A
 /// transaction that was opened by sending `BEGIN` is rolled back, and the call fails with [`Error::Configuration`].
 ///
-/// A retry's `request` must serialize to the same JSON value, so use `BTreeSet` rather than `HashSet`. `work` returns
-/// any value that serde can convert to JSON and back, or a [`Completion`](crate::Completion). If that type changes, it
-/// must still accept the stored responses. If the compiler cannot infer the error type, write `Ok::<_, Error>(value)`.
+/// A retry's `request` must serialize to the same JSON value, so use `BTreeSet` rather than `HashSet`. A NaN or an
+/// infinity in it is an error.
+///
+/// `work` returns any value that serde can convert to JSON and back, or a [`Completion`](crate::Completion). If that
+/// type changes, it must still accept the stored responses. If the compiler cannot infer the error type, write
+/// `Ok::<_, Error>(value)`.
 ///
 /// # Errors
 ///

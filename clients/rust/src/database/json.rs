@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::errors::{Detail, Error};
+use super::finite::is_finite;
 use super::outcome::Completion;
 
 pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Result<Completion<String>, Error> {
@@ -15,8 +16,15 @@ pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Resul
 }
 
 pub(crate) fn encode_request(request: &(impl Serialize + ?Sized)) -> Result<String, Error> {
-    serde_json::to_string(request)
-        .map_err(|error| Error::Configuration(Detail::caused("the request cannot be converted to JSON", error)))
+    let json = serde_json::to_string(request)
+        .map_err(|error| Error::Configuration(Detail::caused("the request cannot be converted to JSON", error)))?;
+    if json.contains("null") && !is_finite(request) {
+        return Err(Error::configuration(
+            "the request contains a NaN or an infinity, which JSON stores as null, so different requests would look \
+             the same; pass None or a string instead",
+        ));
+    }
+    Ok(json)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(subject: &str, json: &str) -> Result<T, Error> {

@@ -1,6 +1,8 @@
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pg_idempotency::{Completion, Error, Key, Message, consume, install, once};
+use pg_idempotency::{Completion, Error, Key, Message, attempt, consume, install, once};
+use serde::Serialize;
 use sqlx::{Executor, PgConnection};
 
 use crate::support::{Database, insert, key};
@@ -113,4 +115,50 @@ async fn installer_can_run_concurrently_and_takes_any_schema_name() {
         assert_eq!(once(pool, key, &(), order).await.unwrap().replayed, replayed);
     }
     assert!(matches!(once(pool, Key::new("", "order:v1", "k"), &(), order).await, Err(Error::InvalidArgument(_))));
+}
+
+#[derive(Serialize)]
+enum Reading {
+    Single(Option<f32>),
+    Range(u128, f64),
+    Series { values: BTreeMap<char, Vec<f64>> },
+}
+
+/// JSON has `null` for each of these numbers, so different requests would look the same.
+#[tokio::test]
+async fn request_with_a_number_that_json_lacks_is_rejected() {
+    let Database { pool, .. } = &Database::new(1).await;
+    let series = Reading::Series { values: [('a', vec![1.0, f64::NEG_INFINITY])].into() };
+    for request in [Reading::Single(Some(f32::NAN)), Reading::Range(0, f64::INFINITY), series] {
+        for result in [
+            once(pool, key("once"), &request, order).await.map(drop),
+            consume(pool, Message::new("s", 1), &request, async |_| Ok(())).await.map(drop),
+            attempt(pool, key("attempt"), &request, async |_| Ok(()), async |_, _| Ok(())).await.map(drop),
+        ] {
+            assert!(matches!(&result, Err(Error::Configuration(it)) if it.to_string().contains("NaN")), "{result:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn request_with_null_and_finite_numbers_keeps_its_stored_form() {
+    let database = Database::new(1).await;
+    once(&database.pool, key("k"), &(Reading::Single(None), Reading::Range(1, 0.5)), order).await.unwrap();
+    let stored = database.text("SELECT request FROM idempotency.idempotency_keys").await;
+    assert_eq!(stored, r#"[{"Single": null}, {"Range": [1, 0.5]}]"#);
+}
+
+/// PostgreSQL reports no error for the `COMMIT` of an aborted transaction.
+#[tokio::test]
+async fn message_is_not_recorded_if_its_own_commit_discards_the_work() {
+    let database = Database::new(1).await;
+    for commit in ["COMMIT", "COMMIT AND CHAIN"] {
+        let discarded = consume(&database.pool, Message::new("mailer", 1), &(), async |tx| {
+            order(tx).await?;
+            let _ = tx.execute("SELECT 1 / 0").await;
+            Ok::<_, Error>(tx.execute(commit).await.map(drop)?)
+        });
+        assert!(matches!(discarded.await, Err(Error::WrongState(_))), "{commit}");
+    }
+    assert_eq!(database.text("idempotency.accept_message('mailer', '1')").await, "true");
 }
