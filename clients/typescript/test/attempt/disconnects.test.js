@@ -12,11 +12,15 @@ const HOUR_MS = 3_600_000;
 const NOTE = 'SELECT note FROM idempotency.idempotency_attempt_events WHERE scope = $1 AND note IS NOT NULL';
 const TIMED_OUT = 'the response did not end within disconnectTimeoutMs';
 
-/** Starts a response that has sent "a", and disconnects its client. The test continues its `body`. */
-async function leaveStream(framework, overrides) {
+/** Starts a response that has sent "a", and disconnects its client. `prepare` may return another form of its `body`. */
+async function leaveStream(framework, overrides, prepare) {
   const key = newScope(overrides);
   const body = new PassThrough();
-  const send = await start(framework, () => (body.write('a'), { body }), key.options);
+  function handler({ request }) {
+    body.write('a');
+    return { body: prepare?.(request, body) ?? body };
+  }
+  const send = await start(framework, handler, key.options);
   const request = send.open();
   const [response] = await once(request, 'response');
   response.on('error', () => {});
@@ -43,6 +47,20 @@ for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify'
       assert.ok(retry.replayed);
     });
 
+    test('by default, a stream that makes progress outlasts its lease, and is stored', async () => {
+      const route = await leaveStream(framework, { leaseMs: 300 });
+      const leaseEnds = new Set();
+      let sent = 'a';
+      await until(async () => {
+        route.body.write(`${sent.length},`);
+        sent += `${sent.length},`;
+        return leaseEnds.add(Number((await route.find('lease_until')).lease_until)).size > 5 || route.events.length;
+      });
+      route.body.end();
+      await until(() => route.events.length);
+      assert.equal((await route.send()).body, sent);
+    });
+
     for (const [limit, overrides] of Object.entries({
       disconnectTimeoutMs: { leaseMs: HOUR_MS, disconnectTimeoutMs: 1 },
       'one lease, by default': { leaseMs: 300 },
@@ -57,3 +75,33 @@ for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify'
     }
   });
 }
+
+for (const framework of FRAMEWORKS.filter((name) => name === 'hono' || name === 'fetch')) {
+  const endAtSignal = (request, body) =>
+    void (request.req?.raw ?? request).signal.addEventListener('abort', () => body.end());
+
+  test(`${framework}: a stream that follows the request's signal is stored whole`, async () => {
+    const route = await leaveStream(framework, {}, endAtSignal);
+    if (!route.body.writableEnded) route.body.end('b');
+    await until(() => route.events.length);
+    assert.equal((await route.send()).body, 'ab');
+  });
+
+  test(`${framework}: a stream that the delayed signal ends is not stored`, async () => {
+    const route = await leaveStream(framework, { disconnectTimeoutMs: 1 }, endAtSignal);
+    await until(() => route.events.length);
+    assert.equal(await route.state(), 'unknown');
+  });
+}
+
+test("express: a stream that the socket's listener ends is not stored", async () => {
+  const route = await leaveStream('express', {}, ({ socket }, body) => void socket.on('close', () => body.end()));
+  await until(() => route.events.length);
+  assert.equal(await route.state(), 'unknown');
+});
+
+test('nestjs: a web stream that the framework ends early is not stored', { skip: process.env.OLDEST }, async () => {
+  const route = await leaveStream('nestjs on fastify', {}, (_, body) => ReadableStream.from(body));
+  await until(() => route.events.length);
+  assert.equal(await route.state(), 'unknown');
+});
