@@ -136,3 +136,8 @@ test('prismaPool rejects a plain pool, and other libraries', async () => {
   await assert.rejects(prismaPool(pool).query('SELECT'), { name: 'ConfigurationError' });
   assert.equal((await new Promise(prismaPool(pool).connect)).name, 'ConfigurationError');
 });
+
+test('Prisma on a plain transactionalPool is rejected', async () => {
+  const client = new PrismaClient({ adapter: new PrismaPg(pool) });
+  await assert.rejects(client.orders.count(), /use new PrismaPg\(prismaPool/);
+});
