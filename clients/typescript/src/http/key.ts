@@ -1,6 +1,7 @@
 // Where a request's key comes from, and which keys are valid.
 import type { IncomingMessage } from 'node:http';
 import { InvalidKeyError } from '../database/errors.js';
+import { missingInKey } from '../database/names.js';
 
 export const KEY_HEADER = 'Idempotency-Key';
 export const SAFE_METHODS = new Set(['GET', 'HEAD', 'OPTIONS']);
@@ -40,13 +41,20 @@ export function parseKey(header: string | string[] | null | undefined, name = KE
   // Group 1 is a quoted key, in which only \" and \\ are escapes. Group 2 is a bare key.
   const match = /^(?:"((?:[^"\\]|\\["\\])+)"|([^"]+))$/.exec(value);
   if (!match) throw invalid('has a misplaced double quote or backslash; within quotes, write them as \\" and \\\\');
-  return match[2] ?? match[1].replace(/\\(.)/g, '$1');
+  return rejectMissing(match[2] ?? match[1].replace(/\\(.)/g, '$1'));
 }
 
 /** Checks the result of `keyFrom`. */
 export function checkKey(key: unknown): string {
   if (key == null) throw new InvalidKeyError('an idempotency key is required');
   // A lone surrogate would be sent as U+FFFD, so that different keys would match.
-  if (typeof key === 'string' && key && !/[\0\p{Surrogate}]/u.test(key)) return key;
+  if (typeof key === 'string' && key && !/[\0\p{Surrogate}]/u.test(key)) return rejectMissing(key);
   throw new InvalidKeyError('the idempotency key must be a string of valid characters, not empty and without NUL');
+}
+
+/** fetch() sends an unset variable as the text "undefined", which would be the key of all that client's requests. */
+function rejectMissing(key: string): string {
+  const missing = missingInKey(key);
+  if (!missing) return key;
+  throw new InvalidKeyError(`the idempotency key contains ${missing}; send a unique value for each operation`);
 }

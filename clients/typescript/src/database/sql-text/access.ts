@@ -21,6 +21,8 @@ const BEFORE_TABLE = new Set(['from', 'join', 'using', 'into', 'update', 'lock',
  */
 const BEFORE_UPDATE = new Set(['(', ')', 'analyze', 'verbose']);
 const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'order', 'limit', 'for', 'returning']);
+/** Statements that can write without a command tag that shows it, including any that appears to call a function. */
+export const MAY_WRITE_UNTAGGED = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 const SESSION_LOCK = /^"?pg_(try_)?advisory_lock(_shared)?"?$/;
 
 /** Whether a query takes a session-level advisory lock. Most queries are not split into tokens. */

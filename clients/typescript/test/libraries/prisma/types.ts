@@ -1,4 +1,4 @@
-// What the compiler infers for a callback's argument. A test compiles this file; nothing runs it.
+// What the compiler infers for a callback's argument and a response. A test compiles this file; nothing runs it.
 import { PrismaPg } from '@prisma/adapter-pg';
 import type { ClientBase, Pool } from 'pg';
 import { attempt, consume, once, prismaExtension, prismaPool, purge } from 'pg-idempotency';
@@ -27,6 +27,10 @@ export async function check(): Promise<number> {
   extended.$extends(prismaExtension).orders.place() satisfies number;
   // @ts-expect-error -- The extended client is not `any`.
   await prisma.$extends(prismaExtension).orders.create({ data: 1 });
+  const stored = () => ({ until: new Date(), lines: [{ cents: 1n }], tags: new Set(['new']) });
+  const { response } = await once(pool, 'ada', 'hold:v1', 'k', data, stored);
+  response satisfies { until: string; lines: { cents: string }[]; tags: string[] };
+  await attempt(pool, 'ada', 'label:v1', 'k', { at: new Date() }, ({ request }) => request.at satisfies string);
   await purge(prisma);
   await consume(pool, 'shop', 'm', data, (tx) => tx satisfies ClientBase);
   return (await once(prisma, 'ada', 'order:v1', 'k', data, (tx) => tx.orders.create({ data }))).response.id;
