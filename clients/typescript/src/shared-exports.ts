@@ -2,5 +2,6 @@
 export { drainAttempts } from './core/drain.js';
 export { attemptOf, type RouteAttempt } from './attempt/claim.js';
 export { afterCommit, transactionOf } from './http/transaction-of.js';
-export { type OutcomeEvent, type RequestOutcome, UNPROTECTED } from './http/options.js';
+export type { OutcomeEvent, RequestOutcome } from './http/options.js';
+export { UNPROTECTED } from './http/scope.js';
 export { transactionalPool, typeormPool } from './database/shared-transaction/transactional-pool.js';

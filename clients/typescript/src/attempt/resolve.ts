@@ -7,7 +7,8 @@ import { type Database, toDriver } from '../database/driver.js';
 import { InvalidArgumentError } from '../database/errors.js';
 import { toName } from '../database/names.js';
 import { type Argument, integer, jsonb, Key, STATE, text } from '../database/statements.js';
-import { DEFAULT_OPERATION, OPERATION } from '../http/options.js';
+import { OPERATION } from '../http/option-rules.js';
+import { DEFAULTS } from '../http/options.js';
 import { HEADER_NAME, toList } from '../http/response.js';
 import { hasBody, isStorableStatus } from '../http/status.js';
 import { fromStored, toStored } from '../http/stored.js';
@@ -37,7 +38,7 @@ export interface ResolveOptions {
 
 const RULES: Rules<ResolveOptions> = {
   ...SCHEMA_ONLY,
-  note: { ...when('a string with the evidence for the verdict', (note) => note != null), unset: 'never' },
+  note: { ...when('a string with the evidence for the verdict', (note) => note != null), isRequired: true },
   operation: OPERATION,
 };
 
@@ -60,7 +61,7 @@ export async function resolveAttempt<Tx = ClientBase>(
   options: ResolveOptions,
 ): Promise<void> {
   options = readOptions('resolveAttempt()', options, RULES, InvalidArgumentError);
-  const { note, operation = DEFAULT_OPERATION, schema } = options;
+  const { note, operation = DEFAULTS.operation, schema } = options;
   const args =
     response === RUN_AGAIN ? [text('retry'), text(note)] : [text('completed'), text(note), ...toArguments(response)];
   const record = new Key(schema, toName('scope', scope), operation, toName('key', key));

@@ -6,8 +6,9 @@ export interface Rule {
   /** Completes the sentence "The option must be". */
   expected: string;
   isValid: (value: unknown) => unknown;
-  /** What selects the default, unless `undefined` does. */
-  unset?: 'omitted' | 'never';
+  isRequired?: boolean;
+  /** Only leaving the option out selects its default, because `undefined` suggests an unset environment variable. */
+  rejectsUndefined?: boolean;
 }
 
 /** The compiler requires a rule for each option. */
@@ -43,20 +44,16 @@ export function readOptions<Options extends object>(
   Rejection: ErrorType = ConfigurationError,
 ): Options {
   const given = (options ?? {}) as Record<string, unknown>;
-  const isObject = typeof given === 'object';
-  const unknown = isObject ? Object.keys(given).find((name) => !Object.hasOwn(rules, name)) : undefined;
-  if (!isObject || unknown !== undefined) {
-    const problem = isObject
-      ? `${unknown} is not an option of ${caller}`
-      : `the options of ${caller} must be an object`;
-    const names = Object.keys(rules).join(', ');
-    throw new Rejection(withEntry(`${problem}; its options are ${names}`, 'an-option-is-rejected'));
-  }
+  const rejection = (problem: string) =>
+    new Rejection(withEntry(`${problem}; its options are ${Object.keys(rules).join(', ')}`, 'an-option-is-rejected'));
+  if (typeof given !== 'object') throw rejection(`the options of ${caller} must be an object`);
+  const unknown = Object.keys(given).find((name) => !Object.hasOwn(rules, name));
+  if (unknown !== undefined) throw rejection(`${unknown} is not an option of ${caller}`);
   const result: Record<string, unknown> = {};
   for (const name in rules) {
     const [rule, value] = [rules[name], given[name]];
-    const isUnset = rule.unset ? rule.unset === 'omitted' && !(name in given) : value === undefined;
-    if (!isUnset) result[name] = readValue(name, value, rule, Rejection);
+    const isSet = value !== undefined || (rule.rejectsUndefined && name in given);
+    if (isSet || rule.isRequired) result[name] = readValue(name, value, rule, Rejection);
   }
   return result as Options;
 }

@@ -2,7 +2,7 @@
 import { GoneError } from '../database/errors.js';
 import { classify } from '../database/server-errors.js';
 import { ignore, type Log } from '../support/warnings.js';
-import { DEFAULT_OPERATION, type OutcomeEvent, type RequestOutcome, type RouteOptions } from './options.js';
+import type { OutcomeEvent, RequestOutcome, RouteSettings } from './options.js';
 import type { HttpResponse } from './response.js';
 import { isServerError } from './status.js';
 
@@ -22,10 +22,10 @@ export class Report {
   /** Set once the handler has started, after which an error may be its own. */
   hasRun = false;
   #onOutcome?: (event: OutcomeEvent) => unknown;
-  readonly #options: RouteOptions<never>;
+  readonly #options: RouteSettings<never>;
 
   constructor(
-    options: RouteOptions<never>,
+    options: RouteSettings<never>,
     private readonly log: Log,
   ) {
     this.#options = options;
@@ -45,7 +45,7 @@ export class Report {
     const onOutcome = this.#onOutcome;
     if (!onOutcome) return;
     this.#onOutcome = undefined;
-    const { operation = DEFAULT_OPERATION, mode } = this.#options;
+    const { operation, mode } = this.#options;
     const call = async () => onOutcome({ outcome, operation, scope: this.scope, key: this.key, mode: mode! });
     call().catch(this.log).catch(ignore); // The application's log function has failed too.
   }
