@@ -1,9 +1,10 @@
 // A burst of requests must not delay the statements of those that are running.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Turns } from '../../dist/attempt/turns.js';
+import { attempt } from 'pg-idempotency';
+import { inTurn } from '../../dist/database/turns.js';
 import { until } from '../support/database.js';
-import { created, gate, intercepting, route } from './support.js';
+import { created, gate, intercepting, newScope, route } from './support.js';
 
 test('a lease is renewed while a burst of replays waits for the database', async () => {
   const [database, handler] = [gate(), gate()];
@@ -28,11 +29,32 @@ test('a lease is renewed while a burst of replays waits for the database', async
   for (const each of [response, ...replays]) assert.equal((await each).status, 201);
 });
 
+test('attempt() renews its lease while a burst of other calls waits for the database', async () => {
+  const [database, provider] = [gate(), gate()];
+  let isBurst = false;
+  const pool = intercepting((statement, send) =>
+    isBurst && (statement.text ?? statement).includes('begin_attempt') ? database.then(send) : send(),
+  );
+  const running = newScope({ operation: 'book:v1' });
+  const book = (key, fn) => attempt(pool, running.scope, 'book:v1', key, {}, fn, { leaseMs: 300 });
+  const calls = [book('k', () => provider)];
+  await until(running.state);
+  isBurst = true;
+  for (let key = 0; key < 12; key++) calls.push(book(String(key), () => 'booked'));
+  try {
+    for (let count = 0; count < 2; count++) await running.renews();
+  } finally {
+    database.open();
+    provider.open();
+  }
+  await Promise.all(calls);
+});
+
 test('a task whose turn does not come is rejected, and does not keep a place', async () => {
-  const [turns, first] = [new Turns(1, 1), gate()];
-  const running = turns.run(() => first);
-  await assert.rejects(turns.run(assert.fail), { name: 'UnavailableError' });
+  const [pool, first] = [{ options: { max: 2 } }, gate()];
+  const running = inTurn(pool, 1, () => first);
+  await assert.rejects(inTurn(pool, 1, assert.fail), { name: 'UnavailableError' });
   first.open();
   await running;
-  assert.equal(await turns.run(async () => 'done'), 'done');
+  assert.equal(await inTurn(pool, 1, async () => 'done'), 'done');
 });
