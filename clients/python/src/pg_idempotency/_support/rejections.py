@@ -1,0 +1,13 @@
+"""Raises the error of a check, except inside `record`, where it would make a known outcome unknown."""
+
+from contextvars import ContextVar
+
+from .log import warn_once
+
+in_record_callback: ContextVar[bool] = ContextVar("pg_idempotency_in_record", default=False)
+
+
+def reject(error: Exception) -> None:
+    if not in_record_callback.get():
+        raise error
+    warn_once(str(error), prefix="in the record callback of attempt(): ")

@@ -1,0 +1,42 @@
+"""Renders a response before COMMIT as Django would after it: the hooks process_template_response run first, and once.
+
+A hook may remove private data from the template's context.
+"""
+
+from typing import Any
+
+from asgiref.sync import async_to_sync, iscoroutinefunction
+
+from ..._support.private_names import template_middleware
+
+# Attributes of the request: its hooks, and the response that they have processed.
+_HOOKS, _PROCESSED = "_idempotency_template_hooks", "_idempotency_processed"
+
+
+class _Once:
+    """Replaces a hook in Django's handler, to skip the response that `render` has returned."""
+
+    def __init__(self, hook: Any) -> None:
+        self.hook, self.__self__ = hook, hook.__self__  # Django names the middleware's class in an error.
+
+    def __call__(self, request: Any, response: Any) -> Any:
+        if vars(request).get(_PROCESSED) is not response:
+            return self.hook(request, response)
+        return _unchanged(response) if iscoroutinefunction(self.hook) else response
+
+
+async def _unchanged(response: object) -> object:
+    return response
+
+
+def note_hooks(handler: object, request: object) -> None:
+    vars(request)[_HOOKS] = template_middleware(handler)
+
+
+def render(request: object, response: Any) -> Any:
+    if vars(request).get(_PROCESSED) is not response:  # An adapter for another database may have rendered it.
+        for index, each in enumerate(hooks := vars(request).get(_HOOKS, ())):
+            once = hooks[index] = each if isinstance(each, _Once) else _Once(each)
+            response = (async_to_sync(once.hook) if iscoroutinefunction(once.hook) else once.hook)(request, response)
+    response = vars(request)[_PROCESSED] = response.render()
+    return response
