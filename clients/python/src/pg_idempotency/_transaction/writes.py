@@ -8,16 +8,16 @@ from .._database.statements import literal
 # Looks for this transaction's write locks on ordinary, partitioned and foreign tables. Rolling back a savepoint
 # releases its locks, so these locks belong to writes that COMMIT would keep. Returns a condition, or NULL for none.
 #
-# A statement that finds no row takes the same lock as a COPY into its table, so such a table needs more evidence. The
-# session's count of inserted rows can rule a COPY out. It also includes rolled-back rows and recent transactions, so
-# the rows themselves decide if they are few and readable. Otherwise, it counts as written if a COPY was possible.
+# A statement that finds no row takes such a lock too, so its table counts only if it has new rows, as from a trigger or
+# a cursor that the guard cannot see. The session's count of inserted rows can rule that out. It also includes
+# rolled-back rows and recent transactions, so the rows themselves decide, if they are few and readable.
 _FIND_WRITES = """SELECT pg_catalog.string_agg(CASE
       WHEN c.relname <> ALL ({unchanged}) THEN 'true'
       WHEN pg_catalog.pg_stat_get_xact_tuples_inserted(t.oid) = 0
            AND pg_catalog.current_setting('track_counts')::bool THEN NULL
       WHEN t.relkind = 'f' OR pg_catalog.pg_relation_size(t.oid) > 1000000 OR pg_catalog.row_security_active(t.oid)
            OR NOT pg_catalog.has_table_privilege(t.oid, 'SELECT')
-           OR NOT pg_catalog.has_schema_privilege(t.relnamespace, 'USAGE') THEN {in_doubt}
+           OR NOT pg_catalog.has_schema_privilege(t.relnamespace, 'USAGE') THEN NULL
       ELSE 'EXISTS (SELECT FROM ONLY ' || t.oid::pg_catalog.regclass || ' WHERE pg_catalog.age(xmin) <= 0)' END, ' OR ')
     FROM pg_catalog.pg_locks AS l
     JOIN pg_catalog.pg_class AS t ON t.oid = l.relation
@@ -26,10 +26,9 @@ _FIND_WRITES = """SELECT pg_catalog.string_agg(CASE
      AND t.relkind IN ('r', 'p', 'f') AND c.relname NOT IN ('idempotency_record', 'idempotency_late_transaction')"""
 
 
-def has_writes(database: Driver, unchanged_tables: Iterable[str], may_miss_copy: bool) -> bool:
+def has_writes(database: Driver, unchanged_tables: Iterable[str]) -> bool:
     """Whether the transaction has run a write on a table of the application. In `unchanged_tables`, only rows count."""
-    unchanged, in_doubt = _names(filter(str.isidentifier, unchanged_tables)), "'true'" if may_miss_copy else "NULL"
-    condition = database.execute(_FIND_WRITES.format(unchanged=unchanged, in_doubt=in_doubt))[0]
+    condition = database.execute(_FIND_WRITES.format(unchanged=_names(filter(str.isidentifier, unchanged_tables))))[0]
     if not condition or "true" in condition.split(" OR ") or "%" in condition:  # A driver would misread that sign.
         return bool(condition)
     return bool(database.execute(f"SELECT {condition}")[0])

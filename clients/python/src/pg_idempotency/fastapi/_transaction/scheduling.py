@@ -2,6 +2,7 @@
 
 FastAPI runs handlers, response models, error handlers and iterators on AnyIO's default threads, and has no option to
 choose others. This module therefore wraps anyio.to_thread.run_sync, which changes nothing for other requests.
+It wraps Starlette's BackgroundTask likewise, to make a task wait for the COMMIT of the handler's work.
 """
 
 import asyncio
@@ -9,7 +10,7 @@ import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from contextvars import ContextVar
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from threading import current_thread
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
@@ -18,6 +19,7 @@ import anyio
 from anyio import to_thread
 from anyio.lowlevel import RunVar
 from sqlalchemy import Connection, Engine, Pool, event
+from starlette.background import BackgroundTask
 from starlette.types import Scope
 
 from ..._core.guard.sqlalchemy import pool_capacity
@@ -26,6 +28,7 @@ from ..._support.blocking import running_loop
 from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
 from .._request import OUTSIDE, route_name
+from .late_tasks import LateTasks
 
 _SLOT_TIMEOUT = 30  # SQLAlchemy's default for pool_timeout.
 _semaphores: RunVar[WeakKeyDictionary[Pool, anyio.Semaphore]] = RunVar("pg_idempotency_turns")
@@ -76,6 +79,7 @@ class Schedule:
     def __init__(self, scope: Scope, loop: BlockedLoop | None) -> None:
         self.scope, self.loop = scope, loop
         self.reservation: SessionReservation | None = None
+        self.late_tasks: LateTasks | None = None
         self._threads: anyio.CapacityLimiter | None = None
 
     def check_committing_thread(self) -> None:
@@ -106,8 +110,8 @@ current: ContextVar[Schedule | None] = ContextVar("pg_idempotency_schedule", def
 
 @cache
 def install() -> None:
-    """Wraps anyio.to_thread.run_sync once, so that a request in a transaction uses its own thread limiter."""
-    run_sync = to_thread.run_sync
+    """Gives a request in a transaction its own thread limiter, and lets it collect its background tasks."""
+    run_sync, run_task = to_thread.run_sync, BackgroundTask.__call__
 
     @wraps(run_sync)
     async def run_in_own_thread(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
@@ -115,7 +119,14 @@ def install() -> None:
             options["limiter"] = schedule.threads()
         return await run_sync(func, *args, **options)
 
+    @wraps(run_task)
+    async def run_or_collect(task: BackgroundTask) -> None:
+        if (schedule := current.get()) and schedule.in_transaction and schedule.late_tasks:
+            return schedule.late_tasks.add(partial(run_task, task))
+        await run_task(task)
+
     to_thread.run_sync = run_in_own_thread  # type: ignore[assignment]
+    BackgroundTask.__call__ = run_or_collect  # type: ignore[assignment,method-assign]
 
 
 @event.listens_for(Engine, "before_cursor_execute")

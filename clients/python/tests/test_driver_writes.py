@@ -1,0 +1,101 @@
+"""A write that bypasses the ORM is kept or reported, like any other."""
+
+from contextlib import suppress
+from io import StringIO
+
+import psycopg
+import pytest
+from adapter_support import only
+from comparison import add, new_key, reason, rows
+from django.db import IntegrityError, connection
+from rules_support import flask_app, send_to
+from sqlalchemy import NullPool, create_engine
+from sqlalchemy.util import await_only
+from werkzeug.exceptions import Forbidden
+
+COPY = "COPY entry (item) FROM STDIN"
+
+
+def driver_of(writer):
+    return writer.session.connection().connection.driver_connection if writer.session else connection.connection
+
+
+def copy(cursor, item):
+    with cursor.copy(COPY) as stream:
+        stream.write_row([item])
+
+
+async def copy_async(cursor, item):
+    async with cursor.copy(COPY) as stream:
+        await stream.write_row([item])
+
+
+WRITES = {
+    "django": lambda raw: copy(psycopg.Cursor(raw), "log"),
+    "rest_framework": lambda raw: raw.execute("INSERT INTO entry (item) VALUES ('log')"),
+    "ninja": lambda _: connection.cursor().callproc("add_entry", ["log"]),
+    "flask": lambda raw: copy(psycopg.ClientCursor(raw), "log"),
+    "fastapi_on_connection": lambda raw: copy(raw.cursor(), "log"),
+    "fastapi_asyncpg": lambda raw: await_only(raw.copy_records_to_table("entry", records=[["log"]], columns=["item"])),
+    "fastapi_async_psycopg": lambda raw: await_only(copy_async(raw.cursor(), "log")),
+}
+
+
+@pytest.mark.parametrize(("adapter", "write"), WRITES.items(), indirect=["adapter"], ids=list(WRITES))
+def test_error_handler_writes_on_a_connection_that_the_handler_obtained(adapter, database, write):
+    obtained = []
+
+    def handler(writer):
+        obtained.append(driver_of(writer))
+        writer.add("a")
+        raise writer.forbidden
+
+    def on_error(writer):
+        write(obtained[0])
+        if writer.session:
+            writer.session.commit()
+        return 502
+
+    assert adapter(handler, on_error)(new_key()).status_code == 502
+    assert "log" in rows(database)
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda cursor: cursor.callproc("add_entry", ["log"]),
+        lambda cursor: cursor.copy_expert(COPY, StringIO("log")),
+        lambda cursor: cursor.copy_from(StringIO("log"), "entry", columns=["item"]),
+    ],
+    ids=["callproc", "copy_expert", "copy_from"],
+)
+def test_error_handler_writes_with_psycopg2(database, write):
+    obtained = []
+
+    def handler(session):
+        obtained.append(session.connection().connection)
+        add(session)
+        session.commit()
+        raise Forbidden
+
+    def on_error(_):
+        write(obtained[0].cursor())
+        app.session.commit()
+        return "", 502
+
+    database.execute("DELETE FROM entry")
+    app = flask_app(handler, bind=create_engine("postgresql+psycopg2://shop@", poolclass=NullPool))
+    app.register_error_handler(Forbidden, on_error)
+    assert send_to(app)(new_key()).status_code == 502
+    assert "log" in rows(database)
+
+
+@only(["django"])
+def test_copy_on_a_cursor_of_the_driver_before_a_failed_statement(adapter):
+    def handler(writer):
+        copy(psycopg.Cursor(driver_of(writer)), "a")
+        with suppress(IntegrityError):
+            writer.add("a")
+        return 403
+
+    assert reason(adapter(handler)(new_key())) == (500, "configuration")
