@@ -1,7 +1,8 @@
 """Changes an object of a library for the length of a block."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 
 
 @contextmanager
@@ -16,3 +17,9 @@ def replaced(target: object, name: str, value: object) -> Iterator[None]:
     finally:
         del attributes[name]
         attributes.update(previous)
+
+
+def postpone(target: object, method: str, until: ExitStack) -> None:
+    """Makes calls of a method without arguments wait until the stack is closed."""
+    due = until.enter_context(ExitStack())
+    until.enter_context(replaced(target, method, partial(due.callback, getattr(target, method))))

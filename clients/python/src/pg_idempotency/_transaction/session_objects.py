@@ -2,6 +2,8 @@
 
 from sqlalchemy.orm import Session
 
+from .._support.replaced import replaced
+
 
 def has_unflushed(session: Session) -> bool:
     """Whether the session has new, deleted or modified objects that it has not sent to the database."""
@@ -11,8 +13,5 @@ def has_unflushed(session: Session) -> bool:
 def commit_without_expiring(session: Session) -> None:
     """Commits without expiring loaded objects, which an asynchronous handler could not reload."""
     if session.in_transaction():
-        expire, session.expire_on_commit = session.expire_on_commit, False
-        try:
+        with replaced(session, "expire_on_commit", False):
             session.commit()
-        finally:
-            session.expire_on_commit = expire

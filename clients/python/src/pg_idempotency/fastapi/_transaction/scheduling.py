@@ -10,7 +10,7 @@ import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from contextvars import ContextVar
-from functools import cache, partial, wraps
+from functools import partial
 from threading import current_thread
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
@@ -25,6 +25,7 @@ from starlette.types import Scope
 from ..._core.guard.sqlalchemy import pool_capacity
 from ..._database.drivers import is_postgresql_dialect
 from ..._support.blocking import running_loop
+from ..._support.patches import patch
 from ..._transaction.session import SessionReservation
 from ..._transaction.stalls import report_event_loop, report_shared_threads
 from .._request import OUTSIDE, route_name
@@ -108,25 +109,21 @@ class Schedule:
 current: ContextVar[Schedule | None] = ContextVar("pg_idempotency_schedule", default=None)
 
 
-@cache
 def install() -> None:
-    """Gives a request in a transaction its own thread limiter, and lets it collect its background tasks."""
-    run_sync, run_task = to_thread.run_sync, BackgroundTask.__call__
+    patch(to_thread, "run_sync", _run_in_own_thread)
+    patch(BackgroundTask, "__call__", _run_after_commit)
 
-    @wraps(run_sync)
-    async def run_in_own_thread(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        if (schedule := current.get()) and schedule.in_transaction and options.get("limiter") is None:
-            options["limiter"] = schedule.threads()
-        return await run_sync(func, *args, **options)
 
-    @wraps(run_task)
-    async def run_or_collect(task: BackgroundTask) -> None:
-        if (schedule := current.get()) and schedule.in_transaction and schedule.late_tasks:
-            return schedule.late_tasks.add(partial(run_task, task))
-        await run_task(task)
+async def _run_in_own_thread(run_sync: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+    if (schedule := current.get()) and schedule.in_transaction and options.get("limiter") is None:
+        options["limiter"] = schedule.threads()
+    return await run_sync(*args, **options)
 
-    to_thread.run_sync = run_in_own_thread  # type: ignore[assignment]
-    BackgroundTask.__call__ = run_or_collect  # type: ignore[assignment,method-assign]
+
+async def _run_after_commit(run_task: Callable[..., Any], task: BackgroundTask) -> None:
+    if (schedule := current.get()) and schedule.in_transaction and schedule.late_tasks:
+        return schedule.late_tasks.add(partial(run_task, task))
+    await run_task(task)
 
 
 @event.listens_for(Engine, "before_cursor_execute")
