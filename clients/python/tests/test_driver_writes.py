@@ -90,6 +90,12 @@ def test_error_handler_writes_with_psycopg2(database, write):
     assert "log" in rows(database)
 
 
+@only(["flask"])
+def test_success_keeps_a_copy_without_a_commit(adapter, database):
+    send = adapter(lambda writer: copy(driver_of(writer).cursor(), "a") or 201, required=True)
+    assert (send(new_key()).status_code, rows(database)) == (201, ["a"])
+
+
 @only(["django"])
 def test_copy_on_a_cursor_of_the_driver_before_a_failed_statement(adapter):
     def handler(writer):

@@ -26,7 +26,9 @@ def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
 def configure_operation(
     connection: object, operation: str, *, commit: bool | None = None, schema: str = DEFAULT_SCHEMA, **settings: object
 ) -> None:
-    """Creates the operation's contract, or changes the named settings of an existing one. `commit` is as in `once`.
+    """Creates the operation's contract, or changes the named settings of an existing one.
+
+    `commit` is as in `once`, except that None joins any open transaction.
 
     Each further keyword is a setting of the contract, such as `retention=timedelta(days=7)` or `reconcile=False`. Pass
     a `timedelta` for an interval, a list for an array, and None to restore a default. An unknown setting or an invalid
