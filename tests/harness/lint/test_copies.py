@@ -25,7 +25,7 @@ LIMITS = [
     ("max_lease_days", f"{RUST}/database/checks.rs", r"LONGEST_LEASE.*\((\d+) \* 24 \* 3600\)"),
     ("max_name_bytes", f"{PYTHON}/_http/option_checks.py", r"len\(value\) <= (\d+)"),
     ("max_name_bytes", f"{PYTHON}/_http/route.py", r"len\(name\.encode\(\)\) > (\d+)"),
-    ("max_name_bytes", f"{TYPESCRIPT}/http/options.ts", r"MAX_SCOPE_BYTES = (.+);"),
+    ("max_name_bytes", f"{TYPESCRIPT}/http/scope.ts", r"MAX_SCOPE_BYTES = (.+);"),
     ("max_name_bytes", f"{RUST}/database/checks.rs", r"operation\.len\(\) <= (\d+)"),
     ("max_name_bytes", f"{RUST}/http/scope.rs", r"name\.len\(\) > (\d+)"),
 ]
