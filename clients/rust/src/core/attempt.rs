@@ -13,7 +13,7 @@ use super::lease::{Ending, Lease, Worker};
 use super::reconnect::{Wait, acquire_writable, reconnecting};
 use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
-use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks, json};
+use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks, claim_slot, json};
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -158,6 +158,7 @@ pub async fn attempt<R: IntoCompletion>(
     let request = json::encode_request(request)?;
     // The token stays empty until `acquired` reads the one that the database generates.
     let mut worker = Worker::new(pool.clone(), key, String::new(), /* autocommit */ false);
+    let slot = claim_slot(pool).await?;
     let mut connection = pool.acquire().await?;
     let (key, mut transaction) = (&worker.key, connection.begin().await?);
     let (wait, sent) = (key.options.wait_timeout.unwrap_or(statements::CLAIM_WAIT), Instant::now());
@@ -183,7 +184,7 @@ pub async fn attempt<R: IntoCompletion>(
     let mut unfinished =
         Unfinished { worker: Arc::clone(&worker), ending: Some(Ending::Release("the call did not start")) };
     transaction.commit().await?;
-    drop(connection);
+    drop((connection, slot));
 
     worker.running.set_open(true);
     let current = Attempt {

@@ -1,10 +1,12 @@
 //! The connections of attempt mode. If handlers could exhaust them, no lease would be renewed and no response stored.
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeMap;
+use std::ptr;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use futures_util::future::{Either, select};
 use sqlx::PgPool;
-use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 const MAX_CONNECTIONS: u32 = 4;
@@ -38,17 +40,23 @@ impl DerivedPool {
     }
 }
 
-/// Limits concurrent claims to one fewer than the pool's connections. Otherwise a renewal would wait behind a whole burst
-/// of new requests and replays.
-#[derive(Clone, Default)]
-pub(crate) struct ClaimSlots(Arc<OnceLock<Semaphore>>);
+/// The claim slots of the pools that have running claims, by the address of each pool's options, which its clones share.
+static CLAIM_SLOTS: Mutex<BTreeMap<usize, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());
 
-impl ClaimSlots {
-    /// Waits for a slot as long as `pool` waits for a connection.
-    pub async fn acquire(&self, pool: &PgPool) -> sqlx::Result<SemaphorePermit<'_>> {
-        let options = pool.options();
-        let slots = self.0.get_or_init(|| Semaphore::new(options.get_max_connections().max(2) as usize - 1));
-        let acquired = timeout(options.get_acquire_timeout(), slots.acquire()).await;
-        acquired.ok().and_then(Result::ok).ok_or(sqlx::Error::PoolTimedOut)
-    }
+/// Limits a pool's concurrent claims to one fewer than its connections. Otherwise a renewal would wait behind a whole
+/// burst of new requests and replays. Waits for a slot as long as the pool waits for a connection.
+pub(crate) async fn claim_slot(pool: &PgPool) -> sqlx::Result<OwnedSemaphorePermit> {
+    let options = pool.options();
+    let slots = {
+        let mut pools = CLAIM_SLOTS.lock().unwrap_or_else(PoisonError::into_inner);
+        pools.retain(|_, slots| slots.strong_count() > 0);
+        let entry = pools.entry(ptr::from_ref(options).addr()).or_default();
+        entry.upgrade().unwrap_or_else(|| {
+            let slots = Arc::new(Semaphore::new(options.get_max_connections().max(2) as usize - 1));
+            *entry = Arc::downgrade(&slots);
+            slots
+        })
+    };
+    let acquired = timeout(options.get_acquire_timeout(), slots.acquire_owned()).await;
+    acquired.ok().and_then(Result::ok).ok_or(sqlx::Error::PoolTimedOut)
 }

@@ -19,7 +19,7 @@ use super::fingerprint::Secret;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
-use crate::database::{ClaimSlots, DEFAULT_LEASE, DerivedPool, Error, Mistake, Options, checks};
+use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options, checks};
 
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
 pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -52,7 +52,6 @@ pub(crate) struct Config {
     pub attempt_timeout: Duration,
     pub attempt_pool: Option<PgPool>,
     pub derived_pool: DerivedPool,
-    pub claim_slots: ClaimSlots,
     /// True from a claim that a read-only server has rejected until one that acquires its key.
     pub has_rejected_claim: Arc<AtomicBool>,
     /// The warnings that have been logged, with their routes.
@@ -85,7 +84,6 @@ impl Config {
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             attempt_pool: None,
             derived_pool: DerivedPool::default(),
-            claim_slots: ClaimSlots::default(),
             has_rejected_claim: Arc::default(),
             warned: Arc::default(),
         }

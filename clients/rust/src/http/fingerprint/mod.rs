@@ -101,7 +101,9 @@ fn body_digest(content_type: &str, body: Bytes, is_plain: bool) -> Result<String
     }
     let is_form = media == "application/x-www-form-urlencoded";
     let is_json = media == "application/json" || media.ends_with("+json");
-    reject_password(is_plain && (is_form && password::in_form(&body) || is_json && password::in_json(&body)))?;
+    // fetch() sends a string as text/plain.
+    let may_be_json = is_json || media == "text/plain";
+    reject_password(is_plain && (is_form && password::in_form(&body) || may_be_json && password::in_json(&body)))?;
     let parsed = body.len() <= MAX_PARSED_BYTES;
     if parsed && is_form {
         Ok(label("form", form::digest(&body)))

@@ -42,7 +42,8 @@ fn is_password_name(name: &[u8]) -> bool {
     let name = without_last(without_last(name, b"]"), b"12");
     WORDS.iter().any(|word| {
         let (prefix, end) = name.split_at(name.len().saturating_sub(word.len()));
-        end.eq_ignore_ascii_case(word.as_bytes()) && !is_one_of(without_last(prefix, b"_-"), &FLAG_PREFIXES)
+        let prefix = without_last(prefix, b"_-").rsplit(|byte| *byte == b'[').next().unwrap_or_default();
+        end.eq_ignore_ascii_case(word.as_bytes()) && !is_one_of(prefix, &FLAG_PREFIXES)
     })
 }
 
