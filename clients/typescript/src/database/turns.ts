@@ -11,23 +11,45 @@ interface Queue {
 /** node-postgres's default. */
 export const POOL_SIZE = 10;
 
-const queues = new WeakMap<Pool, Queue>();
+/** How many calls may wait inside a pool of unknown size. A renewal waits behind no more than these. */
+const MAX_CONNECTING = 32;
+const CONNECTING_TIMEOUT_MS = 60_000;
+
+const queues = new WeakMap<object, Queue>();
 
 /**
  * Runs a task that needs one connection, for a call that holds no key. Throws `UnavailableError`, without starting the
  * task, if its turn does not come within `timeoutMs`. A timeout of 0 means none.
  */
-export async function inTurn<T>(pool: Pool, timeoutMs: number, task: () => Promise<T>): Promise<T> {
-  if (!queues.has(pool)) queues.set(pool, { running: 0, waiting: new Set() });
-  const queue = queues.get(pool)!;
-  if (queue.running < Math.max(1, (pool.options?.max ?? POOL_SIZE) - 1)) queue.running++;
+export const inTurn = <T>(pool: Pool, timeoutMs: number, task: () => Promise<T>): Promise<T> =>
+  limited(pool, Math.max(1, (pool.options?.max ?? POOL_SIZE) - 1), timeoutMs, () => task());
+
+/** For a pool of unknown size. The turn ends when the task calls `onConnect`, so a large pool can be used fully. */
+export const inTurnUntilConnected = <T>(database: object, task: (onConnect: () => void) => Promise<T>): Promise<T> =>
+  limited(database, MAX_CONNECTING, CONNECTING_TIMEOUT_MS, task);
+
+async function limited<T>(
+  owner: object,
+  limit: number,
+  timeoutMs: number,
+  task: (endTurn: () => void) => Promise<T>,
+): Promise<T> {
+  if (!queues.has(owner)) queues.set(owner, { running: 0, waiting: new Set() });
+  const queue = queues.get(owner)!;
+  if (queue.running < limit) queue.running++;
   else await wait(queue, timeoutMs);
-  try {
-    return await task();
-  } finally {
+  let hasEnded = false;
+  function endTurn(): void {
+    if (hasEnded) return;
+    hasEnded = true;
     const [next] = queue.waiting;
     if (next) next();
     else queue.running--;
+  }
+  try {
+    return await task(endTurn);
+  } finally {
+    endTurn();
   }
 }
 

@@ -58,3 +58,23 @@ test('a task whose turn does not come is rejected, and does not keep a place', a
   await running;
   assert.equal(await inTurn(pool, 1, async () => 'done'), 'done');
 });
+
+test("a burst leaves few calls in the queue of a driver's pool, but can use all of its connections", async () => {
+  const [connections, statements] = [gate(), gate()];
+  let [waiting, running] = [0, 0];
+  const driver = {
+    async transaction(work) {
+      waiting++;
+      await connections;
+      return work({}, () => (running++, statements.then(() => Promise.reject(new Error('stopped')))));
+    },
+  };
+  const calls = Promise.allSettled(Array.from({ length: 100 }, () => attempt(driver, 'ada', 'o', 'k', {}, () => 1)));
+  await until(() => waiting);
+  const queued = waiting;
+  connections.open();
+  await until(() => running === 100);
+  statements.open();
+  await calls;
+  assert.equal(queued, 32);
+});
