@@ -25,6 +25,30 @@ const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'orde
 export const MAY_WRITE_UNTAGGED = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 const SESSION_LOCK = /^"?pg_(try_)?advisory_lock(_shared)?"?$/;
 
+const TAGGED_WRITES = new Set(['insert', 'update', 'delete', 'merge']);
+const UNTAGGED_WRITES = new Set(['call', 'do', 'create']);
+/** Words that a parenthesis can follow in a query that calls no function of the application. */
+const NOT_CALLS = new Set(
+  `select from where and or not in exists any all as on using join lateral values over filter by having when then else
+  case union intersect except distinct between like ilike limit offset array row cast coalesce nullif greatest least
+  count sum min max avg lower upper length now extract varchar numeric timestamp date_trunc array_agg string_agg
+  row_number nextval current_setting set_config materialized unnest generate_series abs round concat substring trim
+  to_char bool_and bool_or to_json to_jsonb json_agg jsonb_agg json_build_array json_build_object jsonb_build_object
+  row_to_json hashtext pg_advisory_xact_lock pg_try_advisory_xact_lock`.split(/\s+/),
+);
+
+/** Like `MAY_WRITE_UNTAGGED`, but slower, and not misled by keywords, strings or common built-in functions. */
+export function mayWriteUntagged(text: string): boolean {
+  const statements = tokenize(text).filter(([first]) => !TAGGED_WRITES.has(first));
+  if (statements.some((tokens) => UNTAGGED_WRITES.has(tokens[0]) || tokens.some(isCall))) return true;
+  return statements.length > 0 && accessOf(text).writes;
+}
+
+function isCall(token: string, index: number, tokens: string[]): boolean {
+  if (tokens[index + 1] !== '(' || !/^[a-z_"\x80-\uffff]/.test(token) || tokens[index - 1] === 'as') return false;
+  return !NOT_CALLS.has(token) || (tokens[index - 1] === '.' && tokens[index - 2] !== 'pg_catalog');
+}
+
 /** Whether a query takes a session-level advisory lock. Most queries are not split into tokens. */
 export const takesSessionLock = (text: string): boolean =>
   /advisory_lock/i.test(text) &&
