@@ -35,3 +35,13 @@ export async function check(): Promise<number> {
   await consume(pool, 'shop', 'm', data, (tx) => tx satisfies ClientBase);
   return (await once(prisma, 'ada', 'order:v1', 'k', data, (tx) => tx.orders.create({ data }))).response.id;
 }
+
+type Value = string | Date | Value[] | { [name: string]: Value };
+type Dates = Date | readonly Dates[];
+type Index = Map<string, Date | Index>;
+type Text = string | readonly Text[] | { [name: string]: Text };
+
+export async function checkRecursiveTypes(value: Value, dates: Dates, index: Index, pair: [Date, 1]): Promise<void> {
+  const { response } = await once(pool, 'ada', 'hold:v1', 'k', data, () => ({ value, dates, index, pair }));
+  response satisfies { value: Text; dates: Text; index: Text; pair: [string, 1] };
+}
