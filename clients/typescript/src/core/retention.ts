@@ -5,6 +5,7 @@ import { type Database, toDriver } from '../database/driver.js';
 import { InvalidArgumentError } from '../database/errors.js';
 import { isPrisma, type PrismaClientLike, prismaQuery } from '../database/prisma.js';
 import { translateCall } from '../database/server-errors.js';
+import { responseJson } from '../database/json.js';
 import { Call, DEFAULT_SCHEMA, identifier, interval, jsonb, text } from '../database/statements.js';
 import { numeric, readOptions, readValue, type Rules, when } from './option-rules.js';
 import { SCHEMA_ONLY } from './options.js';
@@ -46,7 +47,10 @@ export async function configureOperation<Tx = ClientBase>(
     if (value === undefined) throw new TypeError(`${name} is undefined; omit it, or pass null to restore its default`);
     if (INTERVALS.includes(name)) readValue(name, value, INTERVAL, InvalidArgumentError);
   }
-  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [text(operation), jsonb(settings)]);
+  const call = new Call(schema, 'configure_operation', new Columns({ done: '1' }), [
+    text(operation),
+    jsonb(settings, responseJson),
+  ]);
   await toDriver(database).transaction((_, query) => call.run(query));
 }
 

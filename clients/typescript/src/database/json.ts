@@ -18,7 +18,13 @@ function omitted(container: string, member: unknown): string {
 /** Rejects content that would not be compared. Converting it would turn the retries of stored requests into mismatches. */
 export const requestJson = (request: unknown): string =>
   JSON.stringify(request ?? null, (name, member: unknown) => {
-    if (hidesContent(member)) throw new ConfigurationError(omitted('request or message', member));
+    if (hidesContent(member) || hasOnlyPrivateState(member))
+      throw new ConfigurationError(omitted('request or message', member));
+    if (typeof member === 'number' && !Number.isFinite(member)) {
+      throw new ConfigurationError(
+        `a request or message has ${member}, which JSON stores as null; convert it to a string or null`,
+      );
+    }
     return withoutBigint(name, member);
   });
 
@@ -51,6 +57,17 @@ function stringifyResponse(response: unknown, onOmission: (message: string) => v
     else onOmission(omitted('response', member));
     return member;
   });
+}
+
+/** Whether an instance has no fields, but methods or getters. Without those, it is an empty record, such as a DTO. */
+function hasOnlyPrivateState(value: unknown): boolean {
+  if (typeof value !== 'object' || !value || isPlain(value)) return false;
+  if (ArrayBuffer.isView(value) || types.isBoxedPrimitive(value) || Object.keys(value).length) return false;
+  for (let level: object = value; !isPlain(level);) {
+    level = Object.getPrototypeOf(level) as object;
+    if (Reflect.ownKeys(level).some((name) => name !== 'constructor')) return true;
+  }
+  return false;
 }
 
 const isPrimitive = (value: unknown): boolean => Object(value) !== value;
