@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { PassThrough } from 'node:stream';
 import { describe, test } from 'node:test';
+import { idempotency } from 'pg-idempotency/fetch';
+import { Doubt } from '../../dist/attempt/doubt.js';
 import { select, until } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { start } from './servers.js';
@@ -105,3 +107,61 @@ test('nestjs: a web stream that the framework ends early is not stored', { skip:
   await until(() => route.events.length);
   assert.equal(await route.state(), 'unknown');
 });
+
+test('express: a stream that ends because it polls the socket is not stored', async () => {
+  let socket;
+  const route = await leaveStream('express', {}, (request) => void ({ socket } = request));
+  if (socket.destroyed) route.body.end();
+  await until(() => route.events.length);
+  assert.equal(await route.state(), 'unknown');
+});
+
+for (const [body, state] of Object.entries({ '': 'unknown', whole: 'completed' })) {
+  test(`express: a response "${body}" that begins after the socket's listener has run is ${state}`, async () => {
+    const route = newScope();
+    let closed;
+    const handler = ({ request }) =>
+      (closed = new Promise((resolve) => request.socket.on('close', () => resolve({ status: 200, body }))));
+    const send = await start('express', handler, route.options);
+    const request = send.open();
+    await until(() => Boolean(closed));
+    await send.disconnect(request);
+    await until(() => route.events.length);
+    assert.equal(await route.state(), state);
+  });
+}
+
+test('a stream is trusted only if it has continued after the notice', (t) => {
+  const now = t.mock.method(performance, 'now', () => 0);
+  const [doubt, response] = [new Doubt(), { status: 200, headers: [] }];
+  doubt.isStream = true;
+  doubt.notice();
+  const verdicts = [5000, 5001, 6001].map((ms) => {
+    now.mock.mockImplementation(() => ms);
+    doubt.noteChunk();
+    return doubt.concerns(response);
+  });
+  assert.deepEqual(verdicts, [true, true, false]);
+});
+
+for (const [name, signalOf] of Object.entries({
+  'the original signal': (_, original) => original,
+  'the signal of a copy': (request) => (request.copy = new Request(request)).signal,
+})) {
+  test(`fetch: a stream that ${name} ends is not stored`, async () => {
+    const [route, client] = [newScope(), new AbortController()];
+    const init = { method: 'POST', headers: { 'idempotency-key': 'k' }, signal: client.signal };
+    const request = new Request('http://127.0.0.1/', init);
+    const { signal } = request;
+    const response = await idempotency(route.options)(() => {
+      const start = (output) => {
+        output.enqueue(Buffer.from('a'));
+        signalOf(request, signal).addEventListener('abort', () => output.close());
+      };
+      return new Response(new ReadableStream({ start }));
+    })(request);
+    client.abort();
+    await response.text();
+    assert.equal(await route.state(), 'unknown');
+  });
+}

@@ -161,7 +161,10 @@ export async function clientOf(server) {
   if (!server.listening) await once(server, 'listening');
   atEnd(() => server.close().closeAllConnections());
   const sockets = new Map();
-  server.on('connection', (socket) => sockets.set(socket.remotePort, socket));
+  // The adapter would take a later listener, or a read of `destroyed`, for the handler's.
+  server.on('connection', (socket) =>
+    sockets.set(socket.remotePort, new Promise((resolve) => socket.once('close', resolve))),
+  );
 
   function open({ key = 'k', method = 'POST', path = '/pay', headers, body = '{}' } = {}) {
     const all = { 'content-type': 'application/json', ...(key && { 'idempotency-key': key }), ...headers };
@@ -171,9 +174,9 @@ export async function clientOf(server) {
       .end(method === 'GET' ? undefined : body);
   }
   async function disconnect(request) {
-    const socket = sockets.get(request.socket.localPort);
+    const closed = sockets.get(request.socket.localPort);
     request.destroy();
-    if (!socket.destroyed) await new Promise((resolve) => socket.once('close', resolve));
+    await closed;
     await new Promise(setImmediate);
   }
   async function send(options) {
