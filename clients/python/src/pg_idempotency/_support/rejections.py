@@ -1,10 +1,12 @@
 """Raises the error of a check, except inside `record`, where it would make a known outcome unknown."""
 
+from contextlib import ExitStack
 from contextvars import ContextVar
 
 from .log import warn_once
 
-in_record_callback: ContextVar[bool] = ContextVar("pg_idempotency_in_record", default=False)
+in_record_callback: ContextVar[ExitStack | None] = ContextVar("pg_idempotency_in_record", default=None)
+"""Inside `record`, a stack that closes at its end."""
 
 
 def reject(error: Exception) -> None:
