@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Iterable
 
-from .._database.drivers import Driver
-from .._database.statements import literal
+from .drivers import Driver
+from .statements import literal
 
 # Looks for this transaction's write locks on ordinary, partitioned and foreign tables. Rolling back a savepoint
 # releases its locks, so these locks belong to writes that COMMIT would keep. Returns a condition, or NULL for none.
