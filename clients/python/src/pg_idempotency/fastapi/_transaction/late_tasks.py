@@ -1,27 +1,45 @@
 """Runs background tasks after the real COMMIT, which FastAPI would run before the dependencies have committed."""
 
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
+from contextvars import Context, copy_context
 
 from sqlalchemy.orm import Session
+from starlette.types import Scope
 
 from ..._core.guard.session_events import listen
+from ..._database.exclusive import current_guard
+from ..._support.private_names import upload_closers
 from ..._support.replaced import replaced
 
 
 class LateTasks:
-    """A task may use the request's session and its objects, so that is closed, and committed again, after the tasks."""
+    """Preserves what a task would have found: the session, its loaded objects, the uploads and context variables."""
 
-    def __init__(self, session: Session) -> None:
-        self._session, self._exit_stack = session, ExitStack()
+    def __init__(self, session: Session, scope: Scope) -> None:
+        self._session, self._scope, self._context = session, scope, Context()
+        self._exit_stack, self._until_tasks = ExitStack(), ExitStack()
+        self.uploads = AsyncExitStack()
         self.tasks: list[Callable[[], Awaitable[None]]] = []
         self._commits = self._closes = False
 
     def add(self, task: Callable[[], Awaitable[None]]) -> None:
         if not self.tasks:
+            self._context, self.uploads = copy_context(), upload_closers(self._scope).pop_all()
+            self._exit_stack.enter_context(self._until_tasks)
+            self._until_tasks.enter_context(replaced(self._session, "expire_on_commit", False))
             self._exit_stack.enter_context(replaced(self._session, "close", self._close_later))
             listen(self._session, "after_commit", self._note_commit, self._exit_stack)
         self.tasks.append(task)
+
+    async def run(self) -> None:
+        self._until_tasks.close()
+        with ExitStack() as variables:
+            for variable, value in self._context.items():
+                if variable is not current_guard:  # The request's transaction has ended.
+                    variables.callback(variable.reset, variable.set(value))
+            for task in self.tasks:
+                await task()
 
     def end(self, *, have_run: bool) -> None:
         """Does with the session what the dependencies would have done after the tasks."""
@@ -38,4 +56,6 @@ class LateTasks:
 
     def _close_later(self) -> None:
         self._closes = True
-        self._session.rollback()
+        # Unlike rollback(), this does not expire the objects.
+        while transaction := self._session.get_nested_transaction() or self._session.get_transaction():
+            transaction.close()
