@@ -7,10 +7,11 @@ import pytest
 from asgiref.sync import sync_to_async
 from comparison import compare, events, new_key
 from django.conf import settings
-from django.db import connections
+from django.db import connections, transaction
 from django.template import engines
 from django.template.response import TemplateResponse
 from django.test import AsyncClient
+from django.utils.decorators import decorator_from_middleware
 from django.utils.deprecation import MiddlewareMixin
 from pg_idempotency.django import idempotent
 
@@ -45,3 +46,27 @@ def test_hook_runs_under_asgi(send):
         return [response.content for response in responses]
 
     assert asyncio.run(post_twice()) == [b"[]", b"[]"]
+
+
+def test_hook_of_an_outer_decorator_runs_before_the_response_is_stored(database):
+    send, key = django_support.sender(decorator_from_middleware(Redacting)(view)), new_key()
+    assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
+
+
+def test_outer_decorator_changes_the_content_of_a_replay_once(database):
+    class Signing(MiddlewareMixin):
+        def process_response(self, request, response):
+            response.content += b" signed"
+            return response
+
+    compare(database, django_support.sender(decorator_from_middleware(Signing)(view)), 200, "")
+
+
+def test_template_response_commits_inside_an_outer_block(database, atomic_requests):
+    @transaction.atomic
+    @idempotent(scope=lambda _: "ada", mode="transaction")
+    def writing(request):
+        django_support.add()
+        return TemplateResponse(request, engines["django"].from_string("done"))
+
+    compare(database, django_support.sender(writing), 200, "a")

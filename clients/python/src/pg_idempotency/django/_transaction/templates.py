@@ -3,14 +3,18 @@
 A hook may remove private data from the template's context.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
+from django.template.response import SimpleTemplateResponse
 
-from ..._support.private_names import template_middleware
+from ..._support.private_names import post_render_callbacks, template_middleware
 
 # Attributes of the request: its hooks, and the response that they have processed.
 _HOOKS, _PROCESSED = "_idempotency_template_hooks", "_idempotency_processed"
+# An attribute of the request: the response that `postpone` has accepted, and the number of its post-render callbacks.
+_POSTPONED = "_idempotency_postponed"
 
 
 class _Once:
@@ -31,6 +35,28 @@ async def _unchanged(response: object) -> object:
 
 def note_hooks(handler: object, request: object) -> None:
     vars(request)[_HOOKS] = template_middleware(handler)
+
+
+def postpone(request: object, response: object) -> bool:
+    """Returns True if outer decorators can still change the response's context, so that `finish` must store it."""
+    if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
+        return False
+    vars(request)[_POSTPONED] = response, len(post_render_callbacks(response))
+    return True
+
+
+def finish(request: object, response: Any, store: Callable[[Any], Any]) -> Any:
+    """Stores the response before the post-render callbacks of outer decorators, which also process each replay."""
+    postponed, count = vars(request).pop(_POSTPONED, (None, 0))
+    if response is None or postponed is not response or response.is_rendered:
+        return store(response)
+    callbacks = post_render_callbacks(response)
+    outer, callbacks[count:] = callbacks[count:], []
+    response = store(response)
+    for callback in outer:
+        if (changed := callback(response)) is not None:
+            response = changed
+    return response
 
 
 def render(request: object, response: Any) -> Any:
