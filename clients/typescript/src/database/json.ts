@@ -18,8 +18,13 @@ function omitted(container: string, member: unknown): string {
 /** Rejects content that would not be compared. Converting it would turn the retries of stored requests into mismatches. */
 export const requestJson = (request: unknown): string =>
   JSON.stringify(request ?? null, (name, member: unknown) => {
-    if (hidesContent(member) || hasOnlyPrivateState(member))
-      throw new ConfigurationError(omitted('request or message', member));
+    if (hidesContent(member)) throw new ConfigurationError(omitted('request or message', member));
+    if (hasOnlyPrivateState(member)) {
+      throw new ConfigurationError(
+        `a request or message has an instance of ${(member as object).constructor?.name} without public fields, which ` +
+          'JSON stores as {}; convert it to an object, or give it a toJSON method',
+      );
+    }
     if (typeof member === 'number' && !Number.isFinite(member)) {
       throw new ConfigurationError(
         `a request or message has ${member}, which JSON stores as null; convert it to a string or null`,
