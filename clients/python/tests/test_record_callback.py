@@ -41,6 +41,16 @@ def recorded(database):
     return lambda service: asyncio.run(run(service))
 
 
+def test_update_of_another_row_leaves_no_stale_value(recorded):
+    async def service(session, wallet):
+        await session.execute(text(CREDIT))
+        await session.commit()
+        await session.execute(update(Wallet).where(Wallet.id == 2).values(name="other"))
+        return await session.run_sync(lambda _: wallet.balance)
+
+    assert recorded(service) == 10
+
+
 def test_object_is_readable_after_commits_and_queries(recorded):
     async def service(session, wallet):
         for _ in range(2):

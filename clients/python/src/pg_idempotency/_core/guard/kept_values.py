@@ -75,13 +75,17 @@ class _KeptValues:
         self._expire_again()
         return self._original_get(*arguments, **options)
 
-    def _before_statement(self, execution: ORMExecuteState) -> None:
+    def _before_statement(self, execution: ORMExecuteState) -> object:
         if isinstance(statement := execution.statement, Update) and (mapper := execution.bind_mapper):
             if len(statement.exported_columns) < len(mapper.local_table.columns):  # RETURNING does not load the object.
                 self._restore_all(mapper)  # SQLAlchemy applies an UPDATE only to objects that have not expired.
-                return
+                try:
+                    return execution.invoke_statement()
+                finally:
+                    self._expire_again()
         if not execution.is_column_load and not execution.is_relationship_load:
             self._expire_again()
+        return None
 
 
 def _load(original: Callable[..., object], attribute: Any, state: InstanceState[Any], key: str, passive: int) -> object:
