@@ -8,11 +8,13 @@ from asgiref.sync import sync_to_async
 from comparison import compare, events, new_key
 from django.conf import settings
 from django.db import connections, transaction
+from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
 from django.test import AsyncClient
-from django.utils.decorators import decorator_from_middleware
+from django.utils.decorators import decorator_from_middleware, method_decorator
 from django.utils.deprecation import MiddlewareMixin
+from django.views import View
 from pg_idempotency.django import idempotent
 
 
@@ -51,6 +53,27 @@ def test_hook_runs_under_asgi(send):
 def test_hook_of_an_outer_decorator_runs_before_the_response_is_stored(database):
     send, key = django_support.sender(decorator_from_middleware(Redacting)(view)), new_key()
     assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
+
+
+def test_hook_of_a_method_decorator_runs_before_the_response_is_stored(database):
+    @method_decorator(decorator_from_middleware(Redacting), name="post")
+    class Page(View):
+        def post(self, request):
+            return view(request)
+
+    send, key = django_support.sender(Page.as_view()), new_key()
+    assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
+
+
+def test_outer_decorator_without_a_hook_runs_after_the_commit(database):
+    def outer(request):
+        response = view(request)
+        assert not connections["default"].in_atomic_block
+        return HttpResponse(b"wrapped " + response.content)
+
+    send, key = django_support.sender(outer), new_key()
+    first, replay = send(key), send(key)
+    assert (first.status_code, replay.content) == (200, first.content)
 
 
 def test_outer_decorator_changes_the_content_of_a_replay_once(database):

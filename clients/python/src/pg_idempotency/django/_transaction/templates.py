@@ -4,7 +4,10 @@ A hook may remove private data from the template's context.
 """
 
 from collections.abc import Callable
-from typing import Any
+from contextlib import suppress
+from inspect import getattr_static
+from types import FunctionType
+from typing import Any, cast
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.template.response import SimpleTemplateResponse
@@ -37,12 +40,35 @@ def note_hooks(handler: object, request: object) -> None:
     vars(request)[_HOOKS] = template_middleware(handler)
 
 
-def postpone(request: object, response: object) -> bool:
-    """Returns True if outer decorators can still change the response's context, so that `finish` must store it."""
+def postpone(request: Any, response: object) -> bool:
+    """Returns True if a decorator's hook can still change the response's context, so that `finish` must store it.
+
+    The outer decorators then run before the commit, which is why other views do not wait.
+    """
     if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
+        return False
+    if not request.resolver_match or not _has_hook(request.resolver_match.func, request.method.lower()):
         return False
     vars(request)[_POSTPONED] = response, len(post_render_callbacks(response))
     return True
+
+
+def _has_hook(view: object, method: str) -> bool:
+    """Whether decorator_from_middleware() has given the view a hook. It keeps the middleware only in closures."""
+    view_class, seen = getattr(view, "view_class", None), set()
+    pending = [view, getattr(view_class, "dispatch", None), getattr(view_class, method, None)]
+    while pending:
+        if type(value := pending.pop()) is FunctionType:
+            if value not in seen:
+                seen.add(value)
+                for cell in value.__closure__ or ():
+                    with suppress(ValueError):  # The variable has no value yet.
+                        pending.append(cell.cell_contents)
+        elif type(value) in (list, tuple):  # method_decorator() keeps a list of decorators.
+            pending += (each for each in cast(list[object], value) if type(each) is FunctionType)
+        elif getattr_static(value, "process_template_response", None):
+            return True
+    return False
 
 
 def finish(request: object, response: Any, store: Callable[[Any], Any]) -> Any:
