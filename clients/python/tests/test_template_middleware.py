@@ -1,6 +1,7 @@
 """A key does not skip process_template_response, which may remove private data."""
 
 import asyncio
+from functools import partial
 
 import django_support
 import pytest
@@ -55,13 +56,27 @@ def test_hook_of_an_outer_decorator_runs_before_the_response_is_stored(database)
     assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
 
 
-def test_hook_of_a_method_decorator_runs_before_the_response_is_stored(database):
-    @method_decorator(decorator_from_middleware(Redacting), name="post")
-    class Page(View):
-        def post(self, request):
-            return view(request)
+redacted = decorator_from_middleware(Redacting)(view)
 
-    send, key = django_support.sender(Page.as_view()), new_key()
+
+@method_decorator(decorator_from_middleware(Redacting), name="post")
+class Page(View):
+    def post(self, request):
+        return view(request)
+
+
+class Subpage(Page):
+    def post(self, request):
+        return super().post(request)
+
+
+@pytest.mark.parametrize(
+    "outer",
+    [Page.as_view(), Subpage.as_view(), partial(redacted), lambda request: redacted(request)],
+    ids=["method", "subclass", "partial", "caller"],
+)
+def test_hook_behind_another_callable_runs_before_the_response_is_stored(database, outer):
+    send, key = django_support.sender(outer), new_key()
     assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
 
 

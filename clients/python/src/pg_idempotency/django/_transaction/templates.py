@@ -3,11 +3,12 @@
 A hook may remove private data from the template's context.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from inspect import getattr_static
 from types import FunctionType
-from typing import Any, cast
+from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.template.response import SimpleTemplateResponse
@@ -55,20 +56,30 @@ def postpone(request: Any, response: object) -> bool:
 
 def _has_hook(view: object, method: str) -> bool:
     """Whether decorator_from_middleware() has given the view a hook. It keeps the middleware only in closures."""
-    view_class, seen = getattr(view, "view_class", None), set()
-    pending = [view, getattr(view_class, "dispatch", None), getattr(view_class, method, None)]
+    classes = getattr(getattr(view, "view_class", None), "__mro__", ())
+    pending = [view, *(vars(each).get(name) for each in classes for name in ("dispatch", method))]
+    seen: set[int] = set()
     while pending:
-        if type(value := pending.pop()) is FunctionType:
-            if value not in seen:
-                seen.add(value)
-                for cell in value.__closure__ or ():
-                    with suppress(ValueError):  # The variable has no value yet.
-                        pending.append(cell.cell_contents)
-        elif type(value) in (list, tuple):  # method_decorator() keeps a list of decorators.
-            pending += (each for each in cast(list[object], value) if type(each) is FunctionType)
-        elif getattr_static(value, "process_template_response", None):
-            return True
+        if id(value := pending.pop()) not in seen:
+            if getattr_static(value, "process_template_response", None):
+                return True
+            seen.add(id(value))
+            pending += _called_by(value)
     return False
+
+
+def _called_by(value: Any) -> Iterator[object]:
+    """Yields what a view or decorator may call. It avoids isinstance(), which would evaluate a lazy object."""
+    if type(value) is FunctionType:
+        for cell in value.__closure__ or ():
+            with suppress(ValueError):  # The variable has no value yet.
+                yield cell.cell_contents
+        named = map(value.__globals__.get, value.__code__.co_names)
+        yield from (each for each in named if type(each) is FunctionType and hasattr(each, "__wrapped__"))
+    elif type(value) in (list, tuple):  # method_decorator() keeps a list of decorators.
+        yield from (each for each in value if type(each) is FunctionType)
+    else:
+        yield value.func if type(value) is partial else getattr_static(value, "__wrapped__", None)
 
 
 def finish(request: object, response: Any, store: Callable[[Any], Any]) -> Any:
