@@ -18,6 +18,8 @@ CREATE TABLE payments (
     state        text NOT NULL CHECK (state IN ('open', 'paid', 'freed', 'unmatched'))
 );
 CREATE UNIQUE INDEX ON payments (order_id) WHERE state <> 'freed';
+-- The recovery job reads these rows every minute.
+CREATE INDEX payments_open ON payments (intent) WHERE state = 'open';
 
 -- Returns no row unless the customer has a card, and the order is theirs and unpaid.
 CREATE FUNCTION payment_terms(customer text, order_id integer)

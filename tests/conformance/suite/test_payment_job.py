@@ -35,6 +35,57 @@ def test_job_resolves_failed_calls(customer, stripe):
     customer.assert_settled()
 
 
+def follow_next_statement(customer, order, verdict):
+    query = "SELECT next_statement FROM idempotency.idempotency_attention WHERE (scope, request_key) = (%s, %s)"
+    [statement] = customer.database.execute(query, [customer.name, str(order)]).fetchone()
+    statement = statement.replace("completed, refused or retry", verdict)
+    response = "NULL" if verdict == "retry" else "'{}'"
+    customer.database.execute(statement.replace("'the response as JSON, or NULL'", response))
+
+
+@each_package
+def test_job_finishes_the_row_after_any_verdict(customer, stripe):
+    charged, unpaid = customer.new_orders(3), customer.new_orders(3)
+    for orders, fault in (charged, "500 after"), (unpaid, "500 before"):
+        for order, verdict in zip(orders, ["completed", "refused", "retry"], strict=True):
+            leave_unknown(customer, order, confirm=fault)
+            follow_next_statement(customer, order, verdict)
+    assert counts(customer.start_job()) == {}
+    assert sorted(customer.rows("paid").values()) == charged
+    assert customer.rows("freed").keys() == stripe.with_status("canceled").keys()
+    stripe.forget_keys()
+    customer.pay_all(charged + unpaid)
+    assert sorted(stripe.charges().values()) == charged
+    assert customer.pay_all(unpaid, "second-{}") == {201: 3}
+    customer.assert_settled()
+
+
+@each_package
+def test_job_that_cannot_finish_a_row_records_no_success(customer, database, connect, order):
+    leave_unknown(customer, order, confirm="500 after")
+    follow_next_statement(customer, order, "completed")
+    before = database.execute(LAST_SUCCESS).fetchone()
+    with connect() as frozen:
+        frozen.execute("SELECT FROM payments WHERE order_id = %s FOR UPDATE", [order])
+        job = customer.start_job()
+        job.communicate(timeout=600)
+        frozen.execute("SELECT finish_payment(intent, 'succeeded') FROM payments WHERE order_id = %s", [order])
+    assert job.returncode == 1
+    assert database.execute(LAST_SUCCESS).fetchone() == before
+
+
+@each_package
+def test_job_leaves_running_payments_alone(customer, database, stripe):
+    orders = customer.new_orders(2)
+    with stripe.stalled("before confirm") as held:
+        running = [customer.start_payment(order) for order in orders]
+        until(lambda: len(held) == 2)
+        # If a route's scope is not the customer, the job finds no attempt for the row.
+        database.execute("UPDATE payments SET customer = 'not the scope' WHERE order_id = %s", orders[:1])
+        assert counts(customer.start_job()) == {}
+    assert [receive(connection).status for connection in running] == [201, 201]
+
+
 @each_package
 def test_job_with_a_wrong_api_key_records_no_success(customer, database):
     before = database.execute(LAST_SUCCESS).fetchone()
