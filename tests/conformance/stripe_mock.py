@@ -21,7 +21,13 @@ API_KEY = "sk_test_mock"
 VISA, DECLINED, NEEDS_3DS, SLOW = "pm_visa", "pm_declined", "pm_authentication_required", "pm_processing"
 # The issuer declines this card unless its holder authenticates.
 SOFT_DECLINED = "pm_soft_declined"
-DECLINE_CODES = {DECLINED: "stolen_card", SOFT_DECLINED: "authentication_required"}
+RESTRICTED = "pm_restricted"
+# Each card's error code and decline code.
+DECLINES = {
+    DECLINED: ("card_declined", "stolen_card"),
+    SOFT_DECLINED: ("card_declined", "authentication_required"),
+    RESTRICTED: ("payment_method_restricted", "lost_card"),
+}
 CANCELABLE = "requires_payment_method", "requires_confirmation", "requires_action"
 
 
@@ -162,9 +168,10 @@ class Stripe:
             return error(400, "invalid_request_error", "parameter_missing")
         if "error_on_requires_action" in parameters:  # https://docs.stripe.com/changelog/2023-08-16
             return error(400, "invalid_request_error")
-        if (card := intent["payment_method"]) in DECLINE_CODES:
-            status, body = error(402, "card_error", "card_declined")
-            body["error"]["decline_code"] = DECLINE_CODES[card]
+        if (card := intent["payment_method"]) in DECLINES:
+            code, decline_code = DECLINES[card]
+            status, body = error(402, "card_error", code)
+            body["error"]["decline_code"] = decline_code
             intent.update(status="requires_payment_method", last_payment_error=body["error"])
             return status, body
         intent["status"] = {VISA: "succeeded", NEEDS_3DS: "requires_action", SLOW: "processing"}[card]

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from shop import CANNOT_BE_PAID, UNKNOWN, Customer, assert_final, each_package, not_charged, paid, result
-from stripe_mock import DECLINED, NEEDS_3DS, SLOW, SOFT_DECLINED
+from stripe_mock import DECLINED, NEEDS_3DS, RESTRICTED, SLOW, SOFT_DECLINED
 from support import EXAMPLES, HERE, App, receive, until, waiting_backend
 
 PAGE = (EXAMPLES.parents[1] / "docs/payments.md").read_text()
@@ -38,6 +38,12 @@ def test_decline_frees_the_order(customer, stripe, order, card, reason):
     customer.use(card)
     assert (result(customer.pay(order)), len(stripe.with_status("canceled"))) == (not_charged(reason), 1)
     assert_final(customer, stripe, order, False, reason)
+
+
+@each_package
+def test_restricted_card_looks_like_any_declined_card(customer, order):
+    customer.use(RESTRICTED)
+    assert result(customer.pay(order)) == not_charged("card_declined")
 
 
 @pytest.mark.once
