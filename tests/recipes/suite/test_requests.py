@@ -1,5 +1,7 @@
 """docs/requests.md, docs/moving-in.md and examples/account-import. See also test_transactions.py."""
 
+import json
+
 import psycopg
 import pytest
 from faults import count, failing, failing_once, overlap, value
@@ -105,6 +107,19 @@ def test_retry_reaches_each_version_of_a_migration(database, order, end):
         database.execute(MOVE.find("import_all_requests"))
     assert database.execute(new).fetchone().replayed
     assert count(database, "customer_order") == 1
+
+
+@pytest.mark.extension
+def test_imported_http_keys_are_those_that_the_packages_parse(database: psycopg.Connection) -> None:
+    """A header that the packages reject is imported unchanged, so that it cannot take another request's key."""
+    cases = json.loads((ROOT / "clients/cases.json").read_text())["keys"]["cases"]
+    keys = {case["header"]: case["key"] for case in cases if case["key"]}
+    keys |= {' "a"\t': "a", r'"\u0041"': r'"\u0041"', '"a"b"': '"a"b"'}
+    recipe = Recipe("moving-in.md", "Keys of HTTP routes").define(database)
+    database.cursor().executemany("INSERT INTO old_http_key VALUES (%s, %s, 201, '{}')", enumerate(keys))
+    database.execute(recipe.find("import_all_requests"))
+    imported = "SELECT array_agg(request_key ORDER BY scope::int) FROM idempotency.idempotency_keys"
+    assert value(database, imported) == list(keys.values())
 
 
 def test_copy_of_accounts_includes_a_concurrent_debit(database):
