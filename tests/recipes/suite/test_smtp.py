@@ -7,6 +7,7 @@ import json
 import runpy
 import ssl
 import subprocess
+import sys
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -164,3 +165,11 @@ def test_recipient_can_have_a_name(deliver: Deliver, mailbox: Mailbox, name: str
 @pytest.mark.parametrize("to", [" ada@example.com", "ada@example.com ", "\tAda <ada@example.com> \r\n"])
 def test_surrounding_spaces_are_ignored(deliver: Deliver, mailbox: Mailbox, to: str) -> None:
     check_sent_once(partial(deliver, uuid.uuid4().hex, MAIL | {"to": to}), mailbox)
+
+
+def test_smtp_mail_needs_no_sqlalchemy(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in "sqlalchemy", "sqlalchemy.orm":
+        monkeypatch.setitem(sys.modules, module, None)
+    for name in "HOST", "USER", "PASSWORD":
+        monkeypatch.setenv(f"SMTP_{name}", "unused")
+    assert "attempt_mail" in runpy.run_path(str(EXAMPLE / "smtp_mail.py"))
