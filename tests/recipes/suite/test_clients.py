@@ -3,13 +3,19 @@
 The pauses are recorded instead of taken. RECIPES_NODE names a directory that has the libraries of package.json.
 """
 
+import email
+import io
 import json
 import os
 import runpy
 import socket
 import subprocess
 import threading
+import time
+from collections.abc import Iterator
 from contextlib import suppress
+from email.utils import formatdate
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import patch
@@ -45,6 +51,12 @@ ENDING = {
     "restart": [LOST, plain(502), plain(522), UNAVAILABLE, plain(500), BUSY, plain(201, REPLAYED)],
     "cut_body": [plain(201, CUT), plain(201, CUT, REPLAYED), plain(402, CUT, REPLAYED), plain(402, REPLAYED)],
     "long_retry_after": [plain(503, ("retry-after", "120")), plain(201)],
+    "limited": [plain(429, ("retry-after", "15")), plain(201)],
+    "limited_without_a_time": [plain(429), plain(201)],
+    "limit_has_passed": [plain(429, ("retry-after", formatdate(time.time() - 60, usegmt=True))), plain(201)],
+    "daily_quota": [plain(429, ("retry-after", "86400"))],
+    "daily_quota_as_date": [plain(429, ("retry-after", formatdate(time.time() + 86400, usegmt=True)))],
+    "stored_limit": [plain(429, ("retry-after", "1"), REPLAYED)],
     "final_500": [BUSY, final_unknown()],
     "unknown": [BUSY, http.problem(OutcomeUnknownError())],
     "own_conflict": [plain(409)],
@@ -52,6 +64,58 @@ ENDING = {
     "mismatch": [http.problem(RequestMismatchError())],
     **{method: [LOST, BUSY, plain(200)] for method in ("PUT", "PATCH", "DELETE")},
 }
+
+ROWS = [b"lamp\n", b"desk\n"]
+# The kinds of body that each library resends, and those with which it fails instead.
+RESENT = {
+    "ky": ["blob", "form", "generator", "stream", "web_stream"],
+    "got": ["form", "generator", "iterator", "stream", "web_stream"],
+    "got16": ["form", "generator", "iterator", "stream", "web_stream"],
+    "axios": ["blob", "form"],
+    "httpx": ["file", "form", "generator", "iterator", "reader"],
+    "urllib3": ["file", "form"],
+    "requests": ["file", "form"],
+}
+FAILING = {
+    "ky": ["broken_download"],
+    "got": ["broken_download", "form_package"],
+    "got16": ["broken_download", "form_package"],
+    "axios": ["form_package", "stream"],
+    "httpx": [],
+    "urllib3": ["broken_download", "generator", "iterator", "reader"],
+    "requests": ["broken_download", "generator", "iterator", "reader"],
+}
+
+
+class Reader:
+    """A file that cannot be rewound."""
+
+    def __init__(self) -> None:
+        self.read = io.BytesIO(b"".join(ROWS)).read
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield self.read()
+
+
+def broken_download() -> Iterator[bytes]:
+    yield ROWS[0]
+    raise TimeoutError
+
+
+def body_option(library: str, kind: str) -> dict[str, object]:
+    if kind == "json":
+        return {"json": BODY}
+    if kind == "form":
+        file = b"".join(ROWS) if library == "urllib3" else Reader()
+        return {"fields" if library == "urllib3" else "files": {"file": ("rows.csv", file)}}
+    bodies = {
+        "file": io.BytesIO(b"".join(ROWS)),
+        "generator": (row for row in ROWS),
+        "iterator": iter(ROWS),
+        "reader": Reader(),
+        "broken_download": broken_download(),
+    }
+    return {{"httpx": "content", "urllib3": "body", "requests": "data"}[library]: bodies[kind]}
 
 
 class Observed(NamedTuple):
@@ -63,7 +127,7 @@ class Observed(NamedTuple):
 def in_node(library, planned):
     shared, *each = blocks(ROOT / "examples/http/typescript/retry-javascript.md", "Retries in JavaScript", "js")
     (settings,) = (block for block in each if f"= {library.removesuffix('16')}." in block)
-    planned = [(method, url, round(timeout * 1000)) for method, url, timeout in planned]
+    planned = [(method, url, round(timeout * 1000), kind) for method, url, timeout, kind in planned]
     command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)
     return json.loads(subprocess.check_output(command, cwd=NODE, timeout=PATIENCE))
 
@@ -72,9 +136,9 @@ def in_python(library, planned):
     example = runpy.run_path(ROOT / f"examples/http/python/retry_{'httpx' if library == 'httpx' else 'urllib3'}.py")
     with httpx.Client() as client, urllib3.PoolManager() as pool, requests.Session() as session:
         session.mount("http://", requests.adapters.HTTPAdapter(max_retries=example.get("RETRY", 0)))
-        for method, url, timeout in planned:
-            options, status = {"headers": HEADERS, "json": BODY, "timeout": timeout}, None
-            failures = httpx.TransportError, urllib3.exceptions.MaxRetryError, requests.RequestException
+        for method, url, timeout, kind in planned:
+            options, status = {"headers": HEADERS, "timeout": timeout, **body_option(library, kind)}, None
+            failures = httpx.TransportError, urllib3.exceptions.HTTPError, requests.RequestException
             with patch("time.sleep") as sleep, suppress(*failures):
                 if library == "httpx":
                     status = example["send"](client, client.build_request(method, url, **options)).status_code
@@ -107,7 +171,9 @@ def observed(library):
     with http_server(respond) as url, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         urls = {name: f"{url}/{name}" for name in scripts} | {"down": f"http://127.0.0.1:{closed.getsockname()[1]}"}
-        planned = [(name if name.isupper() else "POST", urls[name], 0.01 if name == "timeout" else 30) for name in urls]
+        planned = [
+            (name if name.isupper() else "POST", urls[name], 0.01 if name == "timeout" else 30, "json") for name in urls
+        ]
         try:
             results = list((in_node if library in IN_NODE else in_python)(library, planned))
         finally:
@@ -131,6 +197,59 @@ def test_retries_stop_at_a_final_response(observed, library, name):
         assert (status, tries) == (ENDING[name][-1].status, [("k", BODY)] * len(ENDING[name]))
 
 
+def test_429_is_retried_after_retry_after(observed: dict[str, Observed]) -> None:
+    assert observed["limited"].pauses == [15]
+
+
+def received(handler: BaseHTTPRequestHandler, body: bytes) -> bytes | None:
+    """Returns the body or a form's file, or None if a chunked body breaks off."""
+    if handler.headers["Transfer-Encoding"] == "chunked":
+        while (line := handler.rfile.readline()) != b"0\r\n":
+            if not line:
+                return None
+            body += handler.rfile.read(int(line, 16) + 2)[:-2]
+        handler.rfile.readline()
+    if (kind := handler.headers.get("Content-Type", "")).startswith("multipart/"):
+        (file,) = email.message_from_bytes(f"Content-Type: {kind}\r\n\r\n".encode() + body).get_payload()
+        return file.get_payload(decode=True)
+    return body
+
+
+def test_body_is_resent_whole_or_not_at_all(library: str) -> None:
+    bodies = {kind: [] for kind in RESENT[library] + FAILING[library]}
+
+    def respond(handler, body):
+        if (content := received(handler, body)) is None:
+            return None
+        (tries := bodies[handler.path[1:]]).append(content)
+        return 503 if len(tries) < 3 else 201, {}, "{}"
+
+    with http_server(respond) as url:
+        planned = [("POST", f"{url}/{kind}", 30, kind) for kind in bodies]
+        results = (in_node if library in IN_NODE else in_python)(library, planned)
+        succeeded = [kind for kind, (status, _) in zip(bodies, results, strict=True) if status == 201]
+    assert {kind: tries for kind, tries in bodies.items() if set(tries) - {b"".join(ROWS)}} == {}
+    assert succeeded == RESENT[library]
+
+
+def test_urllib3_retries_a_generator_that_was_not_sent(port: int) -> None:
+    ((_, pauses),) = in_python("urllib3", [("POST", f"http://127.0.0.1:{port}", 30, "generator")])
+    assert sum(pauses) >= 90
+
+
+def test_urllib3_does_not_redirect_a_used_file() -> None:
+    bodies = []
+
+    def respond(handler, body):
+        bodies.append(received(handler, body))
+        return (307, {"Location": "/imports"}, "") if handler.path == "/" else (201, {}, "")
+
+    with http_server(respond) as url:
+        ((status, _),) = in_python("urllib3", [("POST", url, 30, "file")])
+    assert status is None
+    assert bodies == [b"".join(ROWS)]
+
+
 def test_urllib3_follows_a_replayed_redirect():
     """urllib3 counts a redirect as a retry."""
 
@@ -138,4 +257,4 @@ def test_urllib3_follows_a_replayed_redirect():
         return (303, dict([REPLAYED], Location="/order"), "") if handler.command == "POST" else (200, {}, "")
 
     with http_server(respond) as url:
-        assert list(in_python("urllib3", [("POST", url, 30)])) == [(200, [])]
+        assert list(in_python("urllib3", [("POST", url, 30, "json")])) == [(200, [])]
