@@ -12,7 +12,11 @@ ORDER = "SELECT FROM orders WHERE customer = %s AND order_id = %s"
 
 
 class Receipts:
-    """`mail(customer, order_id)` sends a receipt, and returns the ID of the message."""
+    """`mail(customer, order_id)` sends a receipt, and returns the ID of the message. If the mail service certainly
+    did nothing, it must raise `NotPerformedError`, so that the next call tries again.
+
+    Register the tool with `server.add_tool(receipts.send_receipt)`, and await `receipts.drain()` at shutdown.
+    """
 
     def __init__(self, mail: Callable[[str, int], Awaitable[str]]) -> None:
         self.mail = mail
