@@ -1,32 +1,25 @@
 """Retries a keyed request with urllib3 or Requests. Neither has a timeout by default, so pass one.
 
-    urllib3.request("POST", url, json=order, headers={"Idempotency-Key": key}, timeout=30, retries=RETRY)
+    RetryingPoolManager().request("POST", url, json=order, headers={"Idempotency-Key": key}, timeout=30)
 
     session = requests.Session()
-    session.mount("https://", requests.adapters.HTTPAdapter(max_retries=RETRY))
+    session.mount("https://", RetryingAdapter())
     session.post(url, json=order, headers={"Idempotency-Key": key}, timeout=30)
+
+If you do not use Requests, delete `RetryingAdapter`.
 """
 
-import inspect
 import time
-import traceback
 from contextlib import suppress
 from typing import Any
 
-from urllib3 import BaseHTTPResponse, Retry
-from urllib3.exceptions import ConnectTimeoutError, InvalidHeader, ProtocolError
+from requests import PreparedRequest, Response
+from requests.adapters import HTTPAdapter
+from urllib3 import BaseHTTPResponse, PoolManager, Retry
+from urllib3.exceptions import InvalidHeader
+from urllib3.util.request import body_to_chunks
 
 LONGEST_WAIT = 120
-
-
-def can_resend_body() -> bool:
-    """urllib3 does not pass the body to `Retry`, so this reads the arguments of the `urlopen` that is retrying."""
-    stack = traceback.walk_stack(inspect.currentframe())
-    call = next(frame.f_locals for frame, _ in stack if frame.f_code.co_name == "urlopen")
-    arguments = call.get("kw", call)  # PoolManager, which follows redirects, has them in `kw`.
-    body = arguments.get("body")
-    is_rewound = arguments.get("body_pos") is not None
-    return is_rewound or body is None or isinstance(body, (str, bytes, bytearray, memoryview, list, tuple))
 
 
 class KeyedRetry(Retry):
@@ -45,15 +38,10 @@ class KeyedRetry(Retry):
             is_final = response.status == 409 and "Retry-After" not in response.headers
             if is_final or "Idempotent-Replayed" in response.headers or self.retry_after(response) > LONGEST_WAIT:
                 return Retry(0).increment(*args, **kwargs)  # Ends the retries.
-        is_unsent = isinstance(kwargs.get("error"), ConnectTimeoutError)  # Includes a refused connection.
-        if not is_unsent and not can_resend_body():
-            if response:
-                response.drain_conn()
-            raise ProtocolError("A streamed body cannot be resent. Retry with the same key, and the body as bytes.")
         return super().increment(*args, **kwargs)
 
 
-RETRY = KeyedRetry(
+_RETRY = KeyedRetry(
     total=12,
     allowed_methods=None,
     status_forcelist=[409, 429, *range(500, 600)],
@@ -63,3 +51,30 @@ RETRY = KeyedRetry(
     backoff_max=10,
     backoff_jitter=1,
 )
+
+
+def buffered(body: Any) -> bytes | None:
+    """Reads a file or an iterator, which would be empty on a retry."""
+    if body is None:
+        return None
+    chunks = body_to_chunks(body, "POST", blocksize=65536).chunks or ()
+    return b"".join(chunk.encode() if isinstance(chunk, str) else chunk for chunk in chunks)
+
+
+class RetryingPoolManager(PoolManager):
+    def __init__(self, **options: Any) -> None:
+        super().__init__(retries=_RETRY, **options)
+
+    def urlopen(self, *args: Any, **kwargs: Any) -> BaseHTTPResponse:
+        return super().urlopen(*args, **kwargs | {"body": buffered(kwargs.get("body"))})
+
+
+class RetryingAdapter(HTTPAdapter):
+    def __init__(self, **options: Any) -> None:
+        super().__init__(max_retries=_RETRY, **options)
+
+    def send(self, request: PreparedRequest, *args: Any, **kwargs: Any) -> Response:
+        # Requests rewinds a seekable file, and expects to find it after a redirect.
+        if not getattr(request.body, "seekable", bool)():
+            request.body = buffered(request.body)
+        return super().send(request, *args, **kwargs)

@@ -65,6 +65,7 @@ ENDING = {
     **{method: [LOST, BUSY, plain(200)] for method in ("PUT", "PATCH", "DELETE")},
 }
 
+EXAMPLES = ROOT / "examples/http/python"
 ROWS = [b"lamp\n", b"desk\n"]
 # The kinds of body that each library resends, and those with which it fails instead.
 RESENT = {
@@ -73,17 +74,17 @@ RESENT = {
     "got16": ["form", "generator", "iterator", "stream", "web_stream"],
     "axios": ["blob", "form"],
     "httpx": ["file", "form", "generator", "iterator", "reader"],
-    "urllib3": ["file", "form"],
-    "requests": ["file", "form"],
+    "urllib3": ["file", "form", "generator", "iterator", "reader"],
+    "requests": ["file", "form", "generator", "iterator", "reader"],
 }
 FAILING = {
     "ky": ["broken_download"],
     "got": ["broken_download", "form_package"],
     "got16": ["broken_download", "form_package"],
     "axios": ["form_package", "stream"],
-    "httpx": [],
-    "urllib3": ["broken_download", "generator", "iterator", "reader"],
-    "requests": ["broken_download", "generator", "iterator", "reader"],
+    "httpx": ["broken_download"],
+    "urllib3": ["broken_download"],
+    "requests": ["broken_download"],
 }
 
 
@@ -133,17 +134,17 @@ def in_node(library, planned):
 
 
 def in_python(library, planned):
-    example = runpy.run_path(ROOT / f"examples/http/python/retry_{'httpx' if library == 'httpx' else 'urllib3'}.py")
-    with httpx.Client() as client, urllib3.PoolManager() as pool, requests.Session() as session:
-        session.mount("http://", requests.adapters.HTTPAdapter(max_retries=example.get("RETRY", 0)))
+    example = runpy.run_path(EXAMPLES / "retry_httpx.py") | runpy.run_path(EXAMPLES / "retry_urllib3.py")
+    with httpx.Client() as client, example["RetryingPoolManager"]() as pool, requests.Session() as session:
+        session.mount("http://", example["RetryingAdapter"]())
         for method, url, timeout, kind in planned:
             options, status = {"headers": HEADERS, "timeout": timeout, **body_option(library, kind)}, None
-            failures = httpx.TransportError, urllib3.exceptions.HTTPError, requests.RequestException
+            failures = httpx.TransportError, urllib3.exceptions.HTTPError, requests.RequestException, TimeoutError
             with patch("time.sleep") as sleep, suppress(*failures):
                 if library == "httpx":
                     status = example["send"](client, client.build_request(method, url, **options)).status_code
                 elif library == "urllib3":
-                    status = pool.request(method, url, retries=example["RETRY"], **options).status
+                    status = pool.request(method, url, **options).status
                 else:
                     status = session.request(method, url, **options).status_code
             yield status, [call.args[0] for call in sleep.call_args_list]
@@ -232,12 +233,9 @@ def test_body_is_resent_whole_or_not_at_all(library: str) -> None:
     assert succeeded == RESENT[library]
 
 
-def test_urllib3_retries_a_generator_that_was_not_sent(port: int) -> None:
-    ((_, pauses),) = in_python("urllib3", [("POST", f"http://127.0.0.1:{port}", 30, "generator")])
-    assert sum(pauses) >= 90
-
-
-def test_urllib3_does_not_redirect_a_used_file() -> None:
+@pytest.mark.parametrize("library", ["urllib3", "requests"])
+@pytest.mark.parametrize("kind", ["file", "generator"])
+def test_redirect_gets_the_whole_body(library: str, kind: str) -> None:
     bodies = []
 
     def respond(handler, body):
@@ -245,9 +243,9 @@ def test_urllib3_does_not_redirect_a_used_file() -> None:
         return (307, {"Location": "/imports"}, "") if handler.path == "/" else (201, {}, "")
 
     with http_server(respond) as url:
-        ((status, _),) = in_python("urllib3", [("POST", url, 30, "file")])
-    assert status is None
-    assert bodies == [b"".join(ROWS)]
+        ((status, _),) = in_python(library, [("POST", url, 30, kind)])
+    assert status == 201
+    assert bodies == [b"".join(ROWS)] * 2
 
 
 def test_urllib3_follows_a_replayed_redirect():
