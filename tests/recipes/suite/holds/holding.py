@@ -13,7 +13,7 @@ RESTRICT, REVOKE, UPDATE = (
     "cd examples/prepaid-credits; " + blocks(REFERENCE, heading, "sh")[0]
     for heading in ("Restrict the web role", "After a restore", "Update from 0.16.0")
 )
-RELEASED = Path(__file__).with_name("0.16.0")
+RELEASES = "0.16.0", "0.17.0"
 UNLOAD = """DROP TABLE ledger, hold CASCADE; DROP DOMAIN credits CASCADE;
             DROP ROUTINE IF EXISTS book, refund, purchase, transfer, settle, release_holds, credit_statement"""
 INSTALL = {
@@ -42,12 +42,12 @@ def isolate(monkeypatch, level):
     monkeypatch.setenv("PGOPTIONS", "-c default_transaction_isolation=" + level.replace(" ", "\\ "))
 
 
-def load_released(*names):
-    """Replaces the example's objects with those that these files of 0.16.0 create. Account 1 gets 1000 credits."""
+def load_released(*names, release="0.16.0"):
+    """Replaces the example's objects with those that these released files create. Account 1 gets 1000 credits."""
     with login(OWNER) as owner:
         owner.execute(f"{UNLOAD}; UPDATE idempotency.account SET balance = 0")
         for name in names:
-            owner.execute((RELEASED / f"{name}.sql").read_text())
+            owner.execute((Path(__file__).with_name(release) / f"{name}.sql").read_text())
         top_up(owner, 1000)
 
 

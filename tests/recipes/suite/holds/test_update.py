@@ -1,8 +1,21 @@
-"""update.sql on the files of 0.16.0, and the grants that default privileges add."""
+"""update.sql on the files of 0.16.0 and 0.17.0, and the grants that default privileges add."""
 
 import pytest
 from faults import count, value
-from holding import LOAD, RESTRICT, REVOKE, UNLOAD, UPDATE, balance, hold, load_released, on_server, settle
+from holding import (
+    LOAD,
+    RELEASES,
+    RESTRICT,
+    REVOKE,
+    UNLOAD,
+    UPDATE,
+    balance,
+    hold,
+    load_released,
+    on_server,
+    row_versions,
+    settle,
+)
 from prepaid import EXAMPLE, OWNER, as_role, create_roles, follow, login
 from psycopg import errors
 
@@ -24,12 +37,13 @@ def test_update_matches_a_new_installation(admin, wrappers):
     if wrappers:
         follow(RESTRICT)
     new = admin.execute(OBJECTS).fetchall()
-    admin.execute("""DROP SCHEMA IF EXISTS billing CASCADE;
-                     DELETE FROM idempotency.operation_contract WHERE operation = 'metered:v1'""")
-    load_released("ledger", "holds", *wrappers)
-    for _ in range(2):
-        follow(UPDATE)
-        assert admin.execute(OBJECTS).fetchall() == new
+    for release in RELEASES:
+        admin.execute("""DROP SCHEMA IF EXISTS billing CASCADE;
+                         DELETE FROM idempotency.operation_contract WHERE operation = 'metered:v1'""")
+        load_released("ledger", "holds", *wrappers, release=release)
+        for _ in range(2):
+            follow(UPDATE)
+            assert admin.execute(OBJECTS).fetchall() == new, release
 
 
 def test_update_keeps_rows_edits_and_retentions(admin, app):
@@ -48,6 +62,25 @@ def test_update_keeps_rows_edits_and_retentions(admin, app):
     assert balance(app) == 1000 - 10 - 950 - 5
 
 
+def test_update_keeps_the_calls_of_0_17(admin, app):
+    load_released("ledger", "holds", release="0.17.0")
+    app.execute("SELECT settle(1, hold(1, 220, 'paid'), 110), hold(1, 50, 'running')")
+    before = row_versions(admin)
+    follow(UPDATE)
+    assert row_versions(admin) == before
+    statement = value(app, "SELECT credit_statement(1)")
+    assert statement["held"] == 50
+    assert [each["call_id"] for each in statement["bookings"]] == ["running", "paid", "paid", "paid", None]
+
+
+def test_update_discards_no_edit_of_the_statement(admin):
+    load_released("ledger", "holds", release="0.17.0")
+    admin.execute("""CREATE OR REPLACE FUNCTION credit_statement(account bigint, before timestamptz DEFAULT NULL)
+                     RETURNS jsonb RETURN '{}'::jsonb""")
+    with pytest.raises(RuntimeError, match="function credit_statement.* has been edited"):
+        follow(UPDATE)
+
+
 @pytest.mark.parametrize(
     "edit",
     [
@@ -59,7 +92,7 @@ def test_update_keeps_rows_edits_and_retentions(admin, app):
 def test_update_discards_no_edit(admin, edit):
     load_released("ledger", "holds")
     admin.execute(edit)
-    with pytest.raises(RuntimeError, match="differs from that of 0.16.0"):
+    with pytest.raises(RuntimeError, match="has been edited"):
         follow(UPDATE)
 
 
