@@ -2,6 +2,9 @@
 import { STATUS_CODES } from 'node:http';
 import type { ErrorRequestHandler } from 'express';
 
+/** Anyone can send this much, because the body is read before authentication. */
+export const MAX_BODY_BYTES = 1024 * 1024;
+
 /** An error whose status and message the client may see. */
 export class Problem extends Error {
   constructor(
@@ -15,8 +18,10 @@ export class Problem extends Error {
 }
 
 /** Place it directly after the body parsers, whose errors are the client's. */
-export const rejectBody: ErrorRequestHandler = (error, _req, _res, next) =>
-  next(error.status < 500 ? new Problem(error.status, 'invalid_request', error.message) : error);
+export const rejectBody: ErrorRequestHandler = (error, _req, _res, next) => {
+  if (error.status === 413) next(new Problem(413, 'request_too_large', `the body exceeds ${MAX_BODY_BYTES} bytes`));
+  else next(error.status < 500 ? new Problem(error.status, 'invalid_request', error.message) : error);
+};
 
 /** Any other error gets 500. Express would respond with its `status`, which may be a provider's 401 or 429. */
 // eslint-disable-next-line @typescript-eslint/no-unused-vars -- Express recognizes an error handler by four parameters.

@@ -1,6 +1,10 @@
-"""Runs each test on both services and both editions. The tests share the databases and the usual processes."""
+"""Runs each test on both services. The tests share the databases and the usual processes.
+
+Each service gets one edition, because holds/ tests the SQL files on both. With LONG=1, each gets both.
+"""
 
 import functools
+import os
 from contextlib import ExitStack
 
 import mocks
@@ -8,6 +12,23 @@ import pytest
 from customers import Client, Customer
 from deployment import EXTENSIONS, Service, load
 from faults import connect, http_server
+
+USUAL_EDITIONS = {"express": "extension", "fastapi": "sql_edition"}
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "each_edition: depends on how a service reads an edition's results or errors")
+
+
+def pytest_collection_modifyitems(config, items):
+    def is_chosen(item):
+        if os.environ.get("LONG") == "1" or "launch" not in item.fixturenames:
+            return True
+        chosen = item.callspec.params
+        return item.get_closest_marker("each_edition") or chosen["edition"] == USUAL_EDITIONS[chosen["framework"]]
+
+    config.hook.pytest_deselected(items=[item for item in items if not is_chosen(item)])
+    items[:] = filter(is_chosen, items)
 
 
 @pytest.fixture(scope="session")

@@ -15,7 +15,7 @@ PIECES = 5
 # The stubs estimate 1 for the prompt and 1 for each piece. The final usage adds 0.5, which is rounded up.
 COST = PIECES + 2
 SECRET = "the provider's own message"
-SCRIPTS, INTENTS = {}, {}
+SCRIPTS, SESSIONS = {}, {}
 
 
 def partial_cost(pieces):
@@ -81,17 +81,29 @@ def error(status):
 def respond(request, body):
     if request.path == "/chat/completions":
         return SCRIPTS[json.loads(body)["messages"][0]["content"]].run(request)
-    intent = INTENTS.get(request.path.removeprefix("/v1/payment_intents/"))
-    return (200, {"Content-Type": "application/json"}, json.dumps(intent)) if intent else error(401)
+    session = SESSIONS.get(request.path.removeprefix("/v1/checkout/sessions?payment_intent="))
+    found = {"object": "list", "data": [session]}
+    return (200, {"Content-Type": "application/json"}, json.dumps(found)) if session else error(401)
 
 
-def payment(account, amount):
-    """Returns the two events with which Stripe reports a new payment."""
-    name = f"pi_{uuid.uuid4().hex}"
-    intent = {"object": "payment_intent", "id": name, "amount_received": amount, "metadata": {"account": str(account)}}
-    INTENTS[name] = intent
-    checkout = {"object": "checkout.session", "payment_intent": name}
-    return event("checkout.session.completed", checkout), event("payment_intent.succeeded", intent)
+class Checkout:
+    """A payment through Stripe's Checkout. `metadata` replaces that of its intent."""
+
+    def __init__(self, account, amount, metadata=None):
+        self.intent_id, self.session_id = (f"{prefix}_{uuid.uuid4().hex}" for prefix in ("pi", "cs"))
+        self.amount, owner = amount, {"account": str(account)}
+        self.intent = {"object": "payment_intent", "id": self.intent_id, "amount": amount}
+        self.intent["metadata"] = owner if metadata is None else metadata
+        self.session = {"object": "checkout.session", "id": self.session_id, "payment_intent": self.intent_id}
+        self.session |= {"amount_total": amount, "metadata": owner}
+        SESSIONS[self.intent_id] = self.session
+
+    def session_event(self, name, status):
+        return event(f"checkout.session.{name}", self.session | {"payment_status": status})
+
+    def intent_event(self, name="succeeded"):
+        received = self.amount if name == "succeeded" else 0
+        return event(f"payment_intent.{name}", self.intent | {"amount_received": received})
 
 
 def event(kind, subject):

@@ -4,6 +4,7 @@ import type { Request } from 'express';
 import OpenAI from 'openai';
 import Stripe from 'stripe';
 import { pool } from './database.js';
+import * as demo from './demo.js';
 import { Problem } from './problems.js';
 
 export { CALL_SECONDS, cancelOrder, createOrder, HIGHEST_COST, PRICES } from './demo.js';
@@ -23,11 +24,12 @@ export async function verifiedPayment(body: Buffer, headers: IncomingHttpHeaders
   const event = await stripe.webhooks.constructEventAsync(body, headers['stripe-signature']!, 'whsec_test').catch(() => {
     throw new Problem(400, 'invalid_signature', 'the signature is not valid');
   });
-  let intent: Stripe.PaymentIntent;
-  if (event.type === 'payment_intent.succeeded') intent = event.data.object;
-  else if (event.type !== 'checkout.session.completed') return undefined;
-  else intent = await stripe.paymentIntents.retrieve(event.data.object.payment_intent as string);
-  return { id: intent.id, account: intent.metadata.account, amount: intent.amount_received };
+  // The changelog's step for a shop whose earlier top-ups have a session's ID.
+  if (event.type === 'payment_intent.succeeded' && event.data.object.metadata.by_session) {
+    const [session] = (await stripe.checkout.sessions.list({ payment_intent: event.data.object.id })).data;
+    return { id: session.id, account: session.metadata!.account, amount: session.amount_total! };
+  }
+  return demo.verifiedPayment(body, { signature: 'demo' });
 }
 
 export async function* generate(prompt: string, signal: AbortSignal): AsyncGenerator<[string, number]> {

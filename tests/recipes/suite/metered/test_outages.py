@@ -153,6 +153,7 @@ def test_call_outlasts_its_client_by_more_than_a_lease(admin, customer, edited):
     assert customer.retry(script).is_replay
 
 
+@pytest.mark.each_edition
 def test_run_that_stalls_in_the_call_cannot_charge(admin, customer):
     script = Script(pause_after=2)
     stale = customer.start(script)
