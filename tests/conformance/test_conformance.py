@@ -16,7 +16,7 @@ MARKERS = {"extension/http": "", "sql_edition/http": "not extension", "extension
 def run_suite(sh, name, frameworks, markers):
     edition, connection = name.split("/")[:2]
     sh.env |= {"FRAMEWORKS": os.environ.get("FRAMEWORKS") or frameworks, "CLIENTS_INSTALL": "1"}
-    if name.startswith("extension/http"):
+    if name.startswith("extension/http" if LONG else "sql_edition/http"):
         sh.env["EXTRA_APPS"] = "django_atomic fastapi_sync"
     if LONG or "axum" in sh.env["FRAMEWORKS"]:
         sh.export(sh.once("axum", "FRAMEWORKS=axum axum_programs; declare -p AXUM_PROGRAMS"))

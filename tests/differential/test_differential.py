@@ -8,25 +8,25 @@ import os
 import pytest
 from harness.selection import LONG
 
-# The number of schedules for each workload of workloads.py, at each level.
+# The number of schedules for each workload of workloads.py, at each level, with LONG=1. Other runs divide it.
 SCHEDULES = {
-    "debit_once": 40,
-    "consume_once": 30,
-    "accept_message": 15,
-    "accept_messages": 45,
-    "positions": 30,
-    "requests": 30,
-    "attempts": 60,
-    "debits_and_plain_sql": 50,
-    "locked_table": 40,
-    "deleted_account": 40,
-    "mixed": 40,
+    "debit_once": 400,
+    "consume_once": 300,
+    "accept_message": 150,
+    "accept_messages": 450,
+    "positions": 300,
+    "requests": 300,
+    "attempts": 600,
+    "debits_and_plain_sql": 500,
+    "locked_table": 400,
+    "deleted_account": 400,
+    "mixed": 400,
 }
-LEVELS = ["read_committed", "repeatable_read", "serializable"]
+DIVISORS = {"read_committed": 20, "repeatable_read": 40, "serializable": 40}
 
 
 @pytest.mark.differential
-@pytest.mark.parametrize("name", [f"{workload}/{level}" for workload in SCHEDULES for level in LEVELS])
+@pytest.mark.parametrize("name", [f"{workload}/{level}" for workload in SCHEDULES for level in DIVISORS])
 def test_differential(sh, start_server, name):
     workload, level = name.split("/")
     # Autovacuum's locks would look like waits, and its statistics would change plans.
@@ -35,6 +35,6 @@ def test_differential(sh, start_server, name):
     # Hand-written SQL reads other rows, so it has other dependencies at SERIALIZABLE.
     has_plain = workload.startswith("debit") and level != "serializable"
     implementations = ["direct", "sql_edition"] + ["plain"] * has_plain
-    schedules = SCHEDULES[workload] * (10 if LONG else 1)
+    schedules = SCHEDULES[workload] // (1 if LONG else DIVISORS[level])
     arguments = workload, level.replace("_", " "), os.environ.get("SEED") or 0, schedules, *implementations
     sh.run(". tests/differential/compare.sh", *arguments)

@@ -14,10 +14,17 @@ install_edition sql
 grant app use operator read
 state >"$WORK/fresh"
 
-for file in tests/upgrade/*/hosted.sql; do
+mapfile -t files < <(printf '%s\n' tests/upgrade/*/hosted.sql | sort -V)
+turn=0
+for file in "${files[@]}"; do
     release=$(basename "$(dirname "$file")")
     # Before the update, all functions are granted to nobody, to PUBLIC, or to the role blanket.
-    for grantee in nobody PUBLIC blanket; do
+    grantees=(nobody PUBLIC blanket)
+    # Without LONG=1, only the first and the latest release get all three, and the others take turns.
+    if [ "${LONG:-}" != 1 ] && [ "$release" != 0.2.0 ] && [ "$file" != "${files[-1]}" ]; then
+        grantees=("${grantees[turn++ % 3]}")
+    fi
+    for grantee in "${grantees[@]}"; do
         tenant_database "from_${release//./_}_${grantee,,}"
         # These roles must keep their access levels although default privileges name them.
         run -c 'ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO app, operator'

@@ -2,6 +2,7 @@
 
 import pytest
 from cases import EXCEPTIONS
+from harness.selection import marked
 from harness.shell import ROOT
 
 pytestmark = pytest.mark.sweep
@@ -26,12 +27,16 @@ TOPOLOGIES = [
     "pgpool_standby/extension",
     "pgpool_standby/sql_edition",
 ]
+# These workers share their driver with another one.
+REPEATED_WORKERS = ["python/django-pool", "typescript/drizzle"]
 COMMANDS = {
     "python": "python3 tests/sweep/workers/worker.py",
     # A script in an argument imports from the working directory.
     "typescript": 'env -C "$TYPESCRIPT" node --input-type module --eval "$(cat tests/sweep/workers/worker.mjs)"',
     "rust": '"$AXUM_PROGRAMS/sweep-worker"',
 }
+HEALTHY = [f"healthy/{package}/{topology}" for package in COMMANDS for topology in TOPOLOGIES]
+WITHOUT_STANDBY = [name for name in HEALTHY if "pgpool_primary" in name]
 
 
 def prepare(sh, package, edition):
@@ -43,7 +48,7 @@ def prepare(sh, package, edition):
 
 
 @pytest.mark.one_version
-@pytest.mark.parametrize("name", WORKERS)
+@pytest.mark.parametrize("name", marked(list(WORKERS), exhaustive=REPEATED_WORKERS))
 def test_sweep(sh, web, database, name):
     package, worker = name.split("/")
     prepare(sh, package, WORKERS[name])
@@ -51,7 +56,7 @@ def test_sweep(sh, web, database, name):
 
 
 @pytest.mark.one_version
-@pytest.mark.parametrize("name", [f"healthy/{package}/{it}" for package in COMMANDS for it in TOPOLOGIES])
+@pytest.mark.parametrize("name", marked(HEALTHY, exhaustive=WITHOUT_STANDBY))
 def test_healthy(sh, web, database, name):
     _, package, topology, edition = name.split("/")
     if "pgpool" in topology:

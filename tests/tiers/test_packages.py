@@ -17,7 +17,9 @@ PYTHON = {
 LATEST_RELEASES = {"latest_releases": "python3 --version", "newest_runtime/latest_releases": USE_NEWEST_PYTHON}
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
-    "sql_edition/drizzle_1": "npm run test:drizzle",
+    "sql_edition/drizzle_1": "node --import ./test/support/other-versions.js --test --test-reporter=spec"
+    " test/{drivers,drizzle-pool,libraries/classify,libraries/query-timeout,rules/callbacks}.test.js",
+    "sql_edition/drizzle_1_all": "npm run test:drizzle",
     "extension/oldest": "npm run test:oldest",
     "extension/database": "node --test --test-reporter=spec test/{cases,drivers,handlers,routes}.test.js"
     " test/attempt/{claims,function,unsettled,recover}.test.js",
@@ -45,8 +47,8 @@ RUST_TESTS = {
 
 
 def configurations(suite):
-    """Only LONG=1 repeats all of a package's tests: with the oldest libraries, the newest runtime or the extension."""
-    repeats = "extension/oldest", "newest_runtime/all", "database/extension"
+    """Only LONG=1 repeats all of a package's tests: with other libraries, the newest runtime or the extension."""
+    repeats = "extension/oldest", "sql_edition/drizzle_1_all", "newest_runtime/all", "database/extension"
     return [pytest.param(name, marks=[pytest.mark.exhaustive] * (name in repeats)) for name in suite]
 
 
