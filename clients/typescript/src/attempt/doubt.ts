@@ -1,44 +1,61 @@
-// Decides whether a handler may have ended its response early, because it has learned of a disconnect.
+// Decides whether a handler may have ended its response early, because of a disconnect.
 import type { HeaderList } from '../http/response.js';
 import { isDefault } from '../http/status.js';
 
 /** How long a handler may take to end its response after it has learned of a disconnect. */
 const REACTION_MS = 1000;
-const STREAM_TYPE = /event-stream|ndjson/i;
 
-/** The code that has learned of it may only log, so a stream that continues is trusted again. */
+/** A disconnect that could not be hidden counts as known to the handler, until its stream has continued regardless. */
 export class Doubt {
   /** Whether the body is known to be sent in parts. */
   isStream = false;
 
+  private isExposed = false;
   private isNoticed = false;
+  private wasStreaming = false;
   private firstChunkAt?: number;
   private abortedAt = -Infinity;
 
+  /** Whether the handler has just been told to stop, so that even a response that is no stream may be cut short. */
+  get isAborted(): boolean {
+    return performance.now() - this.abortedAt < REACTION_MS;
+  }
+
   /** The application can know of the disconnect. */
-  notice(): void {
-    this.isNoticed = true;
+  expose(): void {
+    this.isExposed = true;
+    this.wasStreaming ||= this.isStream;
     this.firstChunkAt = undefined;
   }
 
-  /** The handler has been told to stop, so even a response that is no stream may be cut short. */
+  /** The handler itself has asked about the disconnect. */
+  notice(): void {
+    this.isNoticed = true;
+    this.expose();
+  }
+
   noticeAbort(): void {
     this.notice();
     this.abortedAt = performance.now();
   }
 
-  /** The time counts from the first chunk after the notice, because a handler may react only when it has one. */
+  /** The time counts from the first chunk after the disconnect, because a handler may react only when it has one. */
   noteChunk(): void {
-    if (!this.isNoticed) return;
+    if (!this.isExposed) return;
     const now = performance.now();
-    this.isNoticed = now - (this.firstChunkAt ??= now) < REACTION_MS;
+    this.isExposed = now - (this.firstChunkAt ??= now) < REACTION_MS;
   }
 
-  /** Whether the response must not be stored. An empty 200 may be a stream that has ended before its first chunk. */
+  /** Whether the body must not be replayed. */
   concerns({ status, headers, body }: { status: number; headers: HeaderList; body?: Buffer }): boolean {
-    if (performance.now() - this.abortedAt < REACTION_MS) return true;
-    if (!this.isNoticed) return false;
-    const hasStreamType = headers.some(([name, value]) => name === 'content-type' && STREAM_TYPE.test(value));
-    return this.isStream || hasStreamType || (isDefault(status) && body?.length === 0);
+    if (!this.isExposed) return false;
+    const has = (header: string, pattern = /./) =>
+      headers.some(([name, value]) => name === header && pattern.test(value));
+    if (has('content-type', /event-stream|ndjson/i)) return true;
+    // An empty 200 may be a stream that has ended before its first chunk.
+    if (this.isNoticed) return this.isStream || (isDefault(status) && body?.length === 0);
+    // Compression and proxies also send an ordinary response in parts.
+    const isOrdinary = !this.wasStreaming && (has('content-encoding') || has('content-type', /json/i));
+    return this.isStream && !isOrdinary && !has('content-length');
   }
 }

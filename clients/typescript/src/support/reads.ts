@@ -1,15 +1,16 @@
-/** Calls `onRead` whenever code reads an inherited property of the object. */
+/** Calls `onRead` whenever code reads a property of the object, until it is assigned. */
 export function observeReads(target: object, name: string, onRead: () => void): void {
-  const prototype = Object.getPrototypeOf(target) as object;
-  if (Object.hasOwn(target, name)) return;
+  const own = Object.getOwnPropertyDescriptor(target, name);
+  const holder = Object.create(Object.getPrototypeOf(target) as object, own ? { [name]: own } : {}) as object;
   Reflect.defineProperty(target, name, {
     configurable: true,
     get() {
       onRead();
-      return Reflect.get(prototype, name, target) as unknown;
+      return Reflect.get(holder, name, target) as unknown;
     },
     set(value: unknown) {
-      Reflect.deleteProperty(target, name);
+      if (own) Reflect.defineProperty(target, name, own);
+      else Reflect.deleteProperty(target, name);
       Reflect.set(target, name, value);
     },
   });

@@ -1,37 +1,5 @@
 // Hides a disconnect from the signal of a Fetch API request.
 import type { Claim } from '../attempt/claim.js';
-import { observeReads } from '../support/reads.js';
-
-let isOwnUse = false;
-
-/** Hides the package's use of a signal from `watchOriginal`. Node reads `aborted` when a listener is added. */
-function ownUse<T>(action: () => T): T {
-  isOwnUse = true;
-  try {
-    return action();
-  } finally {
-    isOwnUse = false;
-  }
-}
-
-export const isAborted = (signal: AbortSignal): boolean => ownUse(() => signal.aborted);
-
-export const onAbort = (signal: AbortSignal, listener: () => void): void =>
-  ownUse(() => signal.addEventListener('abort', listener, { once: true }));
-
-/** A copy of the request follows the original signal, and earlier middleware may have passed it on. */
-function watchOriginal(claim: Claim, signal: AbortSignal): void {
-  const notice = () => claim.doubt.notice();
-  // Adding the same listener again has no effect.
-  const follow = () => (isAborted(signal) ? notice() : onAbort(signal, notice));
-  observeReads(signal, 'addEventListener', () => isOwnUse || follow());
-  observeReads(signal, 'aborted', () => {
-    if (isOwnUse) return;
-    if (isAborted(signal)) notice();
-    // Hono's server reads it just before it aborts the signal.
-    else void Promise.resolve().then(() => isAborted(signal) || follow());
-  });
-}
 
 /**
  * Replaces the request's signal with one that aborts only when the run's grace has expired, and returns the original.
@@ -42,8 +10,8 @@ export function hideDisconnect(claim: Claim, request: Request): AbortSignal {
   let delayed: AbortController | undefined;
   const abort = () => delayed!.abort(signal.reason);
   function onDisconnect(listener: () => void): void {
-    if (isAborted(signal)) listener();
-    else onAbort(signal, listener);
+    if (signal.aborted) listener();
+    else signal.addEventListener('abort', listener, { once: true });
   }
   function notice(): true {
     claim.doubt.noticeAbort();
@@ -65,7 +33,6 @@ export function hideDisconnect(claim: Claim, request: Request): AbortSignal {
     if (delayed) onDisconnect(abort);
   }
   Reflect.defineProperty(request, 'signal', { get, configurable: true });
-  watchOriginal(claim, signal);
   claim.onEnd = reveal;
   return signal;
 }

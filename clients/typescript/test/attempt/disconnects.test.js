@@ -1,28 +1,31 @@
 // How long a streamed response may continue after its client has left.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { PassThrough } from 'node:stream';
+import { PassThrough, Readable } from 'node:stream';
 import { describe, test } from 'node:test';
+import Fastify from 'fastify';
+import * as forFastify from 'pg-idempotency/fastify';
 import { idempotency } from 'pg-idempotency/fetch';
 import { Doubt } from '../../dist/attempt/doubt.js';
 import { select, until } from '../support/database.js';
+import { listen } from '../support/protocols.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { start } from './servers.js';
-import { newScope } from './support.js';
+import { gate, newScope } from './support.js';
 
 const HOUR_MS = 3_600_000;
 const NOTE = 'SELECT note FROM idempotency.idempotency_attempt_events WHERE scope = $1 AND note IS NOT NULL';
 const TIMED_OUT = 'the response did not end within disconnectTimeoutMs';
 
 /** Starts a response that has sent "a", and disconnects its client. `prepare` may return another form of its `body`. */
-async function leaveStream(framework, overrides, prepare) {
+async function leaveStream(framework, overrides, prepare, extras) {
   const key = newScope(overrides);
   const body = new PassThrough();
   function handler({ request }) {
     body.write('a');
     return { body: prepare?.(request, body) ?? body };
   }
-  const send = await start(framework, handler, key.options);
+  const send = await start(framework, handler, key.options, extras);
   const request = send.open();
   const [response] = await once(request, 'response');
   response.on('error', () => {});
@@ -31,10 +34,27 @@ async function leaveStream(framework, overrides, prepare) {
   return { ...key, body, send };
 }
 
+/** The attempt is complete, but a retry does not get its body. */
+async function assertWithheld({ events, state, send }) {
+  await until(() => events.length);
+  assert.equal(await state(), 'completed');
+  assert.equal((await send()).status, 410);
+}
+
+/** Sends two chunks that seem to be two seconds apart. */
+async function keepSending(t, body) {
+  const now = performance.now.bind(performance);
+  body.write('b');
+  await until(() => !body.readableLength);
+  await new Promise(setImmediate);
+  t.mock.method(performance, 'now', () => now() + 2000);
+  body.write('c');
+}
+
 // NestJS destroys a returned stream when its client leaves, and only this application returns its stream.
 for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify')) {
   describe(framework, () => {
-    test('with disconnectTimeoutMs, a stream that outlasts its lease is stored', async () => {
+    test('with disconnectTimeoutMs, a stream that outlasts its lease is stored', async (t) => {
       const route = await leaveStream(framework, { leaseMs: 300, disconnectTimeoutMs: HOUR_MS });
       // A lease lasts for three renewals. A run that has given up stops them.
       const leaseEnds = new Set();
@@ -42,14 +62,15 @@ for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify'
         async () =>
           leaseEnds.add(Number((await route.find('lease_until')).lease_until)).size > 6 || route.events.length,
       );
-      route.body.end('b');
+      await keepSending(t, route.body);
+      route.body.end();
       await until(() => route.events.length);
       const retry = await route.send();
-      assert.equal(retry.body, 'ab');
+      assert.equal(retry.body, 'abc');
       assert.ok(retry.replayed);
     });
 
-    test('by default, a stream that makes progress outlasts its lease, and is stored', async () => {
+    test('by default, a stream that makes progress outlasts its lease, and is stored', async (t) => {
       const route = await leaveStream(framework, { leaseMs: 300 });
       const leaseEnds = new Set();
       let sent = 'a';
@@ -58,9 +79,10 @@ for (const framework of FRAMEWORKS.filter((name) => name !== 'nestjs on fastify'
         sent += `${sent.length},`;
         return leaseEnds.add(Number((await route.find('lease_until')).lease_until)).size > 5 || route.events.length;
       });
+      await keepSending(t, route.body);
       route.body.end();
       await until(() => route.events.length);
-      assert.equal((await route.send()).body, sent);
+      assert.equal((await route.send()).body, `${sent}bc`);
     });
 
     for (const [limit, overrides] of Object.entries({
@@ -82,11 +104,12 @@ for (const framework of FRAMEWORKS.filter((name) => name === 'hono' || name === 
   const endAtSignal = (request, body) =>
     void (request.req?.raw ?? request).signal.addEventListener('abort', () => body.end());
 
-  test(`${framework}: a stream that follows the request's signal is stored whole`, async () => {
+  test(`${framework}: a stream that follows the request's signal is stored whole`, async (t) => {
     const route = await leaveStream(framework, {}, endAtSignal);
-    if (!route.body.writableEnded) route.body.end('b');
+    await keepSending(t, route.body);
+    route.body.end();
     await until(() => route.events.length);
-    assert.equal((await route.send()).body, 'ab');
+    assert.equal((await route.send()).body, 'abc');
   });
 
   test(`${framework}: a stream that the delayed signal ends is not stored`, async () => {
@@ -98,8 +121,21 @@ for (const framework of FRAMEWORKS.filter((name) => name === 'hono' || name === 
 
 test("express: a stream that the socket's listener ends is not stored", async () => {
   const route = await leaveStream('express', {}, ({ socket }, body) => void socket.on('close', () => body.end()));
+  await assertWithheld(route);
+});
+
+test("express: a stream that earlier middleware's signal ends is not stored", async () => {
+  const client = new AbortController();
+  const before = (req, res, next) => (req.socket.on('close', () => client.abort()), next());
+  const endAtSignal = (_, body) => client.signal.addEventListener('abort', () => body.end());
+  await assertWithheld(await leaveStream('express', {}, endAtSignal, { before }));
+});
+
+test('express: a stream that cannot see the disconnect is stored, even if it ends at once', async () => {
+  const route = await leaveStream('express');
+  route.body.end('b');
   await until(() => route.events.length);
-  assert.equal(await route.state(), 'unknown');
+  assert.equal((await route.send()).body, 'ab');
 });
 
 test('nestjs: a web stream that the framework ends early is not stored', { skip: process.env.OLDEST }, async () => {
@@ -112,12 +148,64 @@ test('express: a stream that ends because it polls the socket is not stored', as
   let socket;
   const route = await leaveStream('express', {}, (request) => void ({ socket } = request));
   if (socket.destroyed) route.body.end();
-  await until(() => route.events.length);
-  assert.equal(await route.state(), 'unknown');
+  await assertWithheld(route);
 });
 
-for (const [body, state] of Object.entries({ '': 'unknown', whole: 'completed' })) {
-  test(`express: a response "${body}" that begins after the socket's listener has run is ${state}`, async () => {
+for (const protocol of ['HTTP/1.1', 'HTTP/2']) {
+  test(`${protocol}: a stream that ends because the request is aborted is not stored`, async () => {
+    const route = newScope();
+    const app = Fastify().addHook('onRoute', forFastify.wrapHandler);
+    // Without a listener, the adapter would hide the disconnect from an HTTP/1.1 request too.
+    app.addHook('onRequest', async ({ raw }) => void raw.on('close', () => {}));
+    app.post('/', forFastify.idempotency(route.options)(), async (request, reply) => {
+      reply.hijack().raw.write('a');
+      await until(() => request.raw.aborted);
+      reply.raw.end();
+    });
+    await app.ready();
+    const server = await listen(app.routing, protocol === 'HTTP/2');
+    const headers = { 'idempotency-key': 'k', 'content-length': 0 };
+    const { stream, cancel } = server.open(headers);
+    stream.end();
+    await once(stream, 'response');
+    cancel();
+    await assertWithheld({ ...route, send: () => server.send(headers) });
+  });
+}
+
+test('express: a short stream is stored if its client has left before the route', async () => {
+  const [route, left] = [newScope(), gate()];
+  let hasArrived;
+  function before(req, res, next) {
+    hasArrived = true;
+    left.then(() => next());
+  }
+  const send = await start('express', () => ({ body: Readable.from(['a', 'b']) }), route.options, { before });
+  const request = send.open({ body: '', headers: { 'content-type': 'text/plain' } });
+  await until(() => hasArrived);
+  await send.disconnect(request);
+  left.open();
+  await until(() => route.events.length);
+  assert.equal((await send({ body: '', headers: { 'content-type': 'text/plain' } })).body, 'ab');
+});
+
+test('hono: a compressed response that begins after the disconnect is stored', async () => {
+  const [route, left] = [newScope(), gate()];
+  let hasStarted;
+  const send = await start('hono', () => ((hasStarted = true), left), route.options);
+  const headers = { 'accept-encoding': 'gzip' };
+  const request = send.open({ headers });
+  await until(() => hasStarted);
+  await send.disconnect(request);
+  left.open({ body: 'a'.repeat(2000) });
+  await until(() => route.events.length);
+  const retry = await send({ headers });
+  assert.equal(retry.status, 201);
+  assert.equal(retry.headers['content-encoding'], 'gzip');
+});
+
+for (const [body, status] of Object.entries({ '': 410, whole: 200 })) {
+  test(`express: a response "${body}" that begins after the socket's listener has run replays as ${status}`, async () => {
     const route = newScope();
     let closed;
     const handler = ({ request }) =>
@@ -127,7 +215,7 @@ for (const [body, state] of Object.entries({ '': 'unknown', whole: 'completed' }
     await until(() => Boolean(closed));
     await send.disconnect(request);
     await until(() => route.events.length);
-    assert.equal(await route.state(), state);
+    assert.equal((await send()).status, status);
   });
 }
 
@@ -145,23 +233,24 @@ test('a stream is trusted only if it has continued after the notice', (t) => {
 });
 
 for (const [name, signalOf] of Object.entries({
-  'the original signal': (_, original) => original,
+  'a derived signal': (_, derived) => derived,
   'the signal of a copy': (request) => (request.copy = new Request(request)).signal,
 })) {
   test(`fetch: a stream that ${name} ends is not stored`, async () => {
     const [route, client] = [newScope(), new AbortController()];
     const init = { method: 'POST', headers: { 'idempotency-key': 'k' }, signal: client.signal };
     const request = new Request('http://127.0.0.1/', init);
-    const { signal } = request;
-    const response = await idempotency(route.options)(() => {
+    const signal = AbortSignal.any([request.signal]);
+    const served = idempotency(route.options)(() => {
       const start = (output) => {
         output.enqueue(Buffer.from('a'));
         signalOf(request, signal).addEventListener('abort', () => output.close());
       };
       return new Response(new ReadableStream({ start }));
-    })(request);
+    });
+    const response = await served(request);
     client.abort();
     await response.text();
-    assert.equal(await route.state(), 'unknown');
+    await assertWithheld({ ...route, send: () => served(new Request(request.url, { ...init, signal: null })) });
   });
 }

@@ -53,6 +53,7 @@ async function express(handler, options, extras) {
   const { captureBody, idempotency } = await import('pg-idempotency/express');
   const app = express().set('env', 'test');
   if (!extras.withoutOuterPart) app.use(captureBody);
+  if (extras.before) app.use(extras.before);
   app.use(await expressMiddleware(extras), express.json());
   const route = async (req, res) => {
     const result = await call(handler, req);
@@ -161,7 +162,7 @@ export async function clientOf(server) {
   if (!server.listening) await once(server, 'listening');
   atEnd(() => server.close().closeAllConnections());
   const sockets = new Map();
-  // The adapter would take a later listener, or a read of `destroyed`, for the handler's.
+  // The adapter would take a later listener, or a read of `destroyed`, for the application's.
   server.on('connection', (socket) =>
     sockets.set(socket.remotePort, new Promise((resolve) => socket.once('close', resolve))),
   );

@@ -1,0 +1,56 @@
+// Finds out whether the application can learn of a disconnect from the request or its socket, where it is not hidden.
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Duplex } from 'node:stream';
+import { observeReads } from '../../support/reads.js';
+
+const SOCKET_EVENTS = ['end', 'error', 'close'];
+const REQUEST_EVENTS = ['aborted', 'error', 'close'];
+const STATES = ['destroyed', 'closed', 'errored', 'readable', 'readableAborted'];
+const SOCKET_STATES = [...STATES, 'writable', 'writableEnded', 'readableEnded', 'readyState'];
+
+/** `isHandler` is false if only earlier middleware is known to listen, or if nothing is known. */
+export type OnExposed = (isHandler: boolean) => void;
+
+/** The listeners that an event of the socket reaches. A request that has been read to its end emits nothing more. */
+const listenersFor = (request: IncomingMessage | undefined, event: string): unknown[] => [
+  ...(request?.socket?.listeners?.(event) ?? []),
+  ...(event === 'close' && !request?.destroyed ? REQUEST_EVENTS : []).flatMap((name) => request?.listeners?.(name)),
+];
+
+export const disconnectListeners = (request?: IncomingMessage): unknown[] =>
+  SOCKET_EVENTS.flatMap((event) => listenersFor(request, event));
+
+/** Whether the connection is closing, which precedes its events. */
+export function isClosing({ req }: ServerResponse): boolean {
+  const transport = (req as { stream?: Duplex } | undefined)?.stream ?? req?.socket;
+  return Boolean(transport?.destroyed || transport?.writableEnded);
+}
+
+/** Reports a disconnect that reaches a listener other than `ofServer`, which by default are all the current ones. */
+export function watchListeners(response: ServerResponse, ofServer: unknown[] | undefined, onExposed: OnExposed): void {
+  const { req } = response;
+  if (req?.httpVersionMajor !== 1 || typeof req.socket?.prependOnceListener !== 'function') return;
+  const { socket } = req;
+  const earlier = disconnectListeners(req);
+  function check(event: string): void {
+    const listeners = listenersFor(req, event);
+    if (listeners.some((listener) => !earlier.includes(listener))) onExposed(true);
+    else if (ofServer && listeners.some((listener) => !ofServer.includes(listener))) onExposed(false);
+  }
+  if (response.destroyed) return check('close');
+  for (const event of SOCKET_EVENTS) {
+    const onEvent = () => check(event);
+    socket.prependOnceListener(event, onEvent);
+    response.once('finish', () => socket.off(event, onEvent));
+  }
+}
+
+/** After a disconnect, reports each read that shows it. On HTTP/2, the response itself shows it. */
+export function watchReads({ req }: ServerResponse, onExposed: OnExposed): void {
+  if (req?.httpVersionMajor !== 1 || !req.socket) return onExposed(false);
+  // Node's own listeners have read them by then.
+  process.nextTick(() => {
+    for (const name of SOCKET_STATES) observeReads(req.socket, name, () => onExposed(true));
+    if (req.aborted) for (const name of [...STATES, 'aborted']) observeReads(req, name, () => onExposed(true));
+  });
+}
