@@ -5,7 +5,7 @@ import { randomUUID } from 'node:crypto';
 import type { Query } from './connection.js';
 
 /** The ID of a transaction, or its scope in the releases that can nest transactions. */
-type Mark = string | { scopeId?: unknown; scopeState?: { stack?: unknown } };
+type Mark = string | { txId?: unknown; scopeId?: unknown; scopeState?: { stack?: unknown } };
 
 const SYMBOLS = ['scope_context', 'id'].map((name) => Symbol.for(`prisma.client.transaction.${name}`));
 
@@ -16,6 +16,12 @@ export function transactionMark(target: unknown): Mark | undefined {
   } catch {
     return undefined; // A proxy may accept only strings.
   }
+}
+
+/** Returns the ID that an interactive transaction shares with its nested ones. */
+export function transactionIdOf(target: unknown): unknown {
+  const mark = transactionMark(target);
+  return typeof mark === 'object' ? mark.txId : mark;
 }
 
 const markOutsideRequests = AsyncResource.bind(transactionMark);

@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { PrismaPg } from '@prisma/adapter-pg';
 import { consume, prismaExtension, prismaPool, transactionalPool } from 'pg-idempotency';
-import { count, items, newPool, until } from '../support/database.js';
+import { count, items, newPool, select, until } from '../support/database.js';
 import { serve } from '../support/servers.js';
 import { PrismaClient } from './prisma/client/index.js';
 
@@ -82,6 +82,31 @@ test('a later extension can use the client that it extends', async () => {
   const customer = randomUUID();
   await write(scoped, customer);
   assert.equal(await count(customer), 1);
+});
+
+test("in a route, an extension's own transaction rolls back with the request, also inside consume", async () => {
+  const create = async ({ args, query }) => (await prisma.$transaction([prisma.$executeRaw`SELECT 1`, query(args)]))[1];
+  const [scoped, customer] = [prisma.$extends({ query: { orders: { create } } }), randomUUID()];
+  const statuses = [503, 201];
+  async function handler({ respond }) {
+    await write(scoped, customer, 'direct');
+    await consume(scoped, customer, 'm', {}, (tx) => write(tx, customer, 'message'));
+    respond(statuses.shift());
+  }
+  const send = await serve('express', handler, options);
+  for (const expected of [503, 201]) assert.equal((await send({ key: 'k' })).status, expected);
+  assert.deepEqual(await items(customer), ['direct', 'message']);
+});
+
+test('in a route, a session-level lock lasts until the commit', async () => {
+  async function handler({ respond }) {
+    await prisma.$executeRaw`SELECT pg_advisory_lock(7)`;
+    await write(prisma, 'locked');
+    await prisma.$executeRaw`SELECT pg_advisory_unlock(7)`;
+    respond((await select('SELECT pg_try_advisory_xact_lock(7)')) ? 500 : 201);
+  }
+  const send = await serve('express', handler, options);
+  assert.equal((await send({ key: 'k' })).status, 201);
 });
 
 test('a later extension cannot use the unextended client', async () => {
