@@ -1,11 +1,12 @@
 // Until its COMMIT, a request waits for no connection that a request blocked on its locks can hold, or it is reported.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { afterCommit, transactionalPool } from 'pg-idempotency';
+import { afterCommit, attempt, consume, once, transactionalPool } from 'pg-idempotency';
 import { mergeMap } from 'rxjs';
 import { httpError, inTransaction } from '../comparison/queries.js';
-import { insert, newPool, select, until } from '../support/database.js';
+import { count, insert, newPool, select, until } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
+import { collectWarnings } from '../support/warnings.js';
 import { gate, NAMES_ATTEMPT, pool, route, wrapper } from './support.js';
 
 const key = 'k';
@@ -94,6 +95,40 @@ for (const framework of FRAMEWORKS) {
     });
   });
 }
+
+describe('more calls than connections compete for one row, and commit the same rows as without a key', () => {
+  /** Makes eight purchases with credit for five. Each logs itself before its check, so a rejection must undo that. */
+  async function compete(customer, call) {
+    const small = newPool({ max: 4 });
+    async function buy(tx) {
+      await tx.query(insert(customer));
+      const debit = 'UPDATE wallets SET balance = balance - 1 WHERE customer = $1 AND balance > 0';
+      if (!(await tx.query(debit, [customer])).rowCount) throw new RangeError();
+    }
+    await pool.query('INSERT INTO wallets VALUES ($1, 5)', [customer]);
+    let calls;
+    await inTransaction(pool, async (blocker) => {
+      await blocker.query('SELECT FROM wallets WHERE customer = $1 FOR UPDATE', [customer]);
+      calls = Promise.allSettled(Array.from({ length: 8 }, (_, n) => call(small, `k${n}`, buy)));
+      await until(async () => (await select(BLOCKED)) >= 2);
+    });
+    const errors = (await calls).flatMap(({ reason }) => reason?.name ?? []);
+    const balance = await select('SELECT balance FROM wallets WHERE customer = $1', customer);
+    return { errors, balance, orders: await count(customer) };
+  }
+
+  for (const [name, call] of Object.entries({
+    'no key': (db, key, work) => inTransaction(db, work),
+    once: (db, key, work) => once(db, 'ada', 'buy:v1', key, {}, work),
+    consume: (db, key, work) => consume(db, 'shop', key, {}, work),
+    record: (db, key, record) => attempt(db, 'ada', 'pay:v1', key, {}, () => 'paid', { record }),
+  })) {
+    test(name, async (t) => {
+      collectWarnings(t);
+      assert.deepEqual(await compete(name, call), { errors: Array(3).fill('RangeError'), balance: 0, orders: 5 });
+    });
+  }
+});
 
 describe('code that delays the COMMIT and uses the pool is reported', () => {
   test('isFailure', () => assertReported('express', create, { isFailure: () => read().then(() => false) }));

@@ -37,7 +37,7 @@ const NOT_CALLS = new Set(
   row_to_json hashtext pg_advisory_xact_lock pg_try_advisory_xact_lock`.split(/\s+/),
 );
 
-/** Like `MAY_WRITE_UNTAGGED`, but slower, and not misled by keywords, strings or common built-in functions. */
+/** Like `MAY_WRITE_UNTAGGED`, but not misled by keywords, strings or built-in functions. Too slow for every query. */
 export function mayWriteUntagged(text: string): boolean {
   const statements = tokenize(text).filter(([first]) => !TAGGED_WRITES.has(first));
   if (statements.some((tokens) => UNTAGGED_WRITES.has(tokens[0]) || tokens.some(isCall))) return true;
