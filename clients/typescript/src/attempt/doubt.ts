@@ -54,8 +54,9 @@ export class Doubt {
     if (has('content-type', /event-stream|ndjson/i)) return true;
     // An empty 200 may be a stream that has ended before its first chunk.
     if (this.isNoticed) return this.isStream || (isDefault(status) && body?.length === 0);
-    // Compression and proxies also send an ordinary response in parts.
-    const isOrdinary = !this.wasStreaming && (has('content-encoding') || has('content-type', /json/i));
+    // Files, proxied JSON and compressed responses also come in parts. They count as whole if they began afterward.
+    const isDocument = has('content-encoding') || has('content-type', /^(?!text\/)/i);
+    const isOrdinary = isDocument && !this.wasStreaming && body?.length !== 0;
     return this.isStream && !isOrdinary && !has('content-length');
   }
 }

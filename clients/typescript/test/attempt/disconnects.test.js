@@ -189,6 +189,16 @@ test('express: a short stream is stored if its client has left before the route'
   assert.equal((await send({ body: '', headers: { 'content-type': 'text/plain' } })).body, 'ab');
 });
 
+test('fetch: a file that begins after the disconnect is stored', async () => {
+  const route = newScope();
+  const headers = { 'content-type': 'application/pdf' };
+  const served = idempotency(route.options)(() => new Response(ReadableStream.from(['a', 'b']), { headers }));
+  const send = (signal) =>
+    served(new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': 'k' }, signal }));
+  await send(AbortSignal.abort());
+  assert.equal(await (await send()).text(), 'ab');
+});
+
 test('hono: a compressed response that begins after the disconnect is stored', async () => {
   const [route, left] = [newScope(), gate()];
   let hasStarted;
