@@ -280,6 +280,13 @@ def is_lost(error: BaseException) -> bool:
     return isinstance(classify(error), UnavailableError) and (not code or code.startswith(("08", "57P", "25P03")))
 
 
+def is_advisory_deadlock(error: BaseException) -> bool:
+    """Whether the error is a deadlock whose cycle has an advisory lock, which every language shows as four numbers."""
+    fields = (getattr(cause, "diag", cause) for cause in _driver_errors(error))
+    details = (getattr(field, "message_detail", None) or getattr(field, "detail", "") for field in fields)
+    return sqlstate(error) == "40P01" and any(re.search(r"\[\d+,\d+,\d+,\d+\]", str(each)) for each in details)
+
+
 def differing_paths(detail: str) -> list[str]:
     """Returns the paths in the DETAIL of a mismatch, whose format docs/reference-errors.md defines."""
     paths = detail.partition("Differing paths: ")[2].removesuffix(".").removesuffix(", and possibly more")

@@ -23,6 +23,7 @@ class RetryingConnection:
         self._database, self._reconnector = database, Reconnector(database)
         self._may_retry = may_retry
         self.may_reconnect = may_retry and self._reconnector.is_orm
+        self.sleep = time.sleep if isinstance(database, Driver) else asyncio.sleep
         self._wait: Wait | None = None
         self.has_reconnected = False
         self.outage: Exception | None = None
@@ -32,8 +33,7 @@ class RetryingConnection:
 
     def wait_to_store(self, lease: Lease, outcome: str) -> None:
         """Makes the following statements wait for an unavailable database, with one deadline for all of them."""
-        sleep = time.sleep if isinstance(self._database, Driver) else asyncio.sleep
-        self._wait = Wait(lease, outcome, min(lease.seconds, LONGEST_WAIT), self._is_temporary, sleep)
+        self._wait = Wait(lease, outcome, min(lease.seconds, LONGEST_WAIT), self._is_temporary, self.sleep)
 
     async def send(self, call: Call) -> Row:
         return cast(Row, await self._run(partial(self._database.commit, call)))

@@ -1,0 +1,47 @@
+"""Decides when a session-level advisory lock must be kept, so that it lasts as long as the writes under it."""
+
+from ...errors import is_advisory_deadlock
+from .statements import SESSION_LOCKS, SESSION_UNLOCKS, Kind, Statement
+
+# Takes each advisory lock of the session again, for the transaction. That cannot wait.
+KEEP_LOCKS = """SELECT pg_catalog.count(CASE
+         WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(high << 32 | low)
+         WHEN objsubid = 1 THEN pg_catalog.pg_try_advisory_xact_lock(high << 32 | low)
+         WHEN mode = 'ShareLock' THEN pg_catalog.pg_try_advisory_xact_lock_shared(classid::int4, objid::int4)
+         ELSE pg_catalog.pg_try_advisory_xact_lock(classid::int4, objid::int4) END)
+      FROM pg_catalog.pg_locks, LATERAL (SELECT classid::int8 AS high, objid::int8 AS low) AS halves
+     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()"""
+
+
+class SessionLocks:
+    """What the statements of one transaction show about the locks of its connection."""
+
+    def __init__(self) -> None:
+        self.may_be_held = False
+        """The connection has taken such a lock. Text cannot show how many of them remain."""
+        self.has_deadlocked = False
+        """A statement was the victim of a deadlock that a kept lock may have caused, in this or another process."""
+        self._are_kept = self._has_driver_writes = False
+
+    def must_keep(self, statement: Statement, *, has_written: bool) -> bool:
+        """Whether KEEP_LOCKS must precede the statement. If so, the caller must send it."""
+        if statement.session_locks & SESSION_UNLOCKS:
+            is_needed = has_written or self._has_driver_writes
+        else:
+            is_needed = self.may_be_held and statement.kind in (Kind.WRITE, Kind.CALL)
+        if not is_needed or self._are_kept:
+            return False
+        self._are_kept = True
+        return True
+
+    def note_error(self, error: BaseException) -> None:
+        self.has_deadlocked |= is_advisory_deadlock(error)
+
+    def note(self, statement: Statement, *, is_of_orm: bool) -> None:
+        """Call this after the statement has succeeded."""
+        if statement.session_locks & SESSION_LOCKS:
+            self.may_be_held, self._are_kept = True, False
+        elif statement.kind is Kind.ROLLBACK_TO:
+            self._are_kept = False
+        elif not is_of_orm and not statement.session_locks:
+            self._has_driver_writes |= statement.kind in (Kind.WRITE, Kind.CALL)
