@@ -1,4 +1,4 @@
-"""With django-tenants, a new tenant resets the contracts unless the migration is where docs/django.md puts it.
+"""With django-tenants, a new tenant keeps the contracts. The migration fails unless it is where docs/django.md puts it.
 
 The arguments are the kind of app that gets the page's migration, shared or tenant, and a directory for the apps.
 """
@@ -15,7 +15,7 @@ from django.conf import settings
 from django.core.management import call_command
 from django.db import connection
 from manual import ROOT, blocks, section
-from pg_idempotency import configure_operation, once, purge
+from pg_idempotency import ConfigurationError, configure_operation, install, once, purge
 from pg_idempotency._database import statements
 
 PAGE = "django.md", "Add the migration"
@@ -70,13 +70,20 @@ is_shared = sys.argv[1] == "shared"
 [advised] = re.findall(r"With django-tenants, [^.]* only\sin\s`(\w+)`", section(*PAGE))
 set_up(Path(sys.argv[2]), advised if is_shared else "TENANT_APPS")
 
-add_tenant("acme")
+if not is_shared:
+    install(connection)
 configure_operation(connection, "http:v1", retention=timedelta(days=90), commit=True)
 assert not is_replayed()
 with connection.cursor() as cursor:
     cursor.execute("UPDATE idempotency.idempotency_record SET completed_at = now() - interval '30 days'")
 assert purge(connection) == 0
 
-add_tenant("globex")
-assert (purge(connection), is_replayed()) == ((0, True) if is_shared else (1, False))
-print(f"- with the migration in a {sys.argv[1]} app, a key of 30 days is {'kept' if is_shared else 'purged'}")
+try:
+    add_tenant("acme")
+except ConfigurationError as error:
+    assert not is_shared and advised in str(error)
+else:
+    assert is_shared
+assert purge(connection) == 0
+assert is_replayed()
+print(f"- with the migration in a {sys.argv[1]} app, a key of 30 days is kept")
