@@ -1,22 +1,22 @@
 """A key does not skip process_template_response, which may remove private data."""
 
 import asyncio
-from functools import partial
 
 import django_support
 import pytest
 from asgiref.sync import sync_to_async
-from comparison import compare, events, new_key
+from comparison import compare, events, new_key, rows
 from django.conf import settings
 from django.db import connections, transaction
 from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
 from django.test import AsyncClient
-from django.utils.decorators import decorator_from_middleware, method_decorator
+from django.utils.decorators import decorator_from_middleware
 from django.utils.deprecation import MiddlewareMixin
-from django.views import View
 from pg_idempotency.django import idempotent
+from test_rules_django import execute
+from test_session_locks import LOCKS, locked
 
 
 class Redacting(MiddlewareMixin):
@@ -56,39 +56,55 @@ def test_hook_of_an_outer_decorator_runs_before_the_response_is_stored(database)
     assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
 
 
-redacted = decorator_from_middleware(Redacting)(view)
+def test_plain_outer_decorator_changes_the_context(database):
+    def outer(request):
+        response = view(request)
+        getattr(response, "context_data", {}).pop("secret", None)
+        return response
 
-
-@method_decorator(decorator_from_middleware(Redacting), name="post")
-class Page(View):
-    def post(self, request):
-        return view(request)
-
-
-class Subpage(Page):
-    def post(self, request):
-        return super().post(request)
-
-
-@pytest.mark.parametrize(
-    "outer",
-    [Page.as_view(), Subpage.as_view(), partial(redacted), lambda request: redacted(request)],
-    ids=["method", "subclass", "partial", "caller"],
-)
-def test_hook_behind_another_callable_runs_before_the_response_is_stored(database, outer):
     send, key = django_support.sender(outer), new_key()
     assert [send(key).content for _ in range(2)] == [b"[]", b"[]"]
 
 
-def test_outer_decorator_without_a_hook_runs_after_the_commit(database):
+def test_outer_decorator_that_renders_continues_after_the_commit(database):
     def outer(request):
-        response = view(request)
+        if hasattr(response := view(request), "render"):
+            response.render()
         assert not connections["default"].in_atomic_block
         return HttpResponse(b"wrapped " + response.content)
 
     send, key = django_support.sender(outer), new_key()
-    first, replay = send(key), send(key)
-    assert (first.status_code, replay.content) == (200, first.content)
+    assert [send(key).content for _ in range(2)] == [b"wrapped [1234]"] * 2
+
+
+def writing(sql):
+    @idempotent(scope=lambda _: "ada", mode="transaction")
+    def view(request):
+        django_support.add()
+        execute(sql)
+        return TemplateResponse(request, engines["django"].from_string("done"))
+
+    return view
+
+
+def test_outer_decorator_that_renders_cannot_hide_a_failed_commit(database):
+    def outer(request):
+        writing("INSERT INTO seat VALUES (1)")(request).render()
+        return HttpResponse()
+
+    database.execute("DELETE FROM entry")
+    assert django_support.sender(outer)(new_key()).status_code == 500
+    assert not rows(database)
+
+
+def test_advisory_lock_of_an_outer_decorator_lasts_until_the_commit(database):
+    def outer(request):
+        with locked(execute):
+            response = writing("SELECT 1")(request)
+        assert database.execute(LOCKS).rowcount or rows(database)
+        return response
+
+    compare(database, django_support.sender(outer), 200, "a")
 
 
 def test_outer_decorator_changes_the_content_of_a_replay_once(database):
@@ -101,10 +117,4 @@ def test_outer_decorator_changes_the_content_of_a_replay_once(database):
 
 
 def test_template_response_commits_inside_an_outer_block(database, atomic_requests):
-    @transaction.atomic
-    @idempotent(scope=lambda _: "ada", mode="transaction")
-    def writing(request):
-        django_support.add()
-        return TemplateResponse(request, engines["django"].from_string("done"))
-
-    compare(database, django_support.sender(writing), 200, "a")
+    compare(database, django_support.sender(transaction.atomic(writing("SELECT 1"))), 200, "a")

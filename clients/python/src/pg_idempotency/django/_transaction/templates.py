@@ -3,11 +3,7 @@
 A hook may remove private data from the template's context.
 """
 
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from functools import partial
-from inspect import getattr_static
-from types import FunctionType
+from collections.abc import Callable
 from typing import Any
 
 from asgiref.sync import async_to_sync, iscoroutinefunction
@@ -17,8 +13,8 @@ from ..._support.private_names import post_render_callbacks, template_middleware
 
 # Attributes of the request: its hooks, and the response that they have processed.
 _HOOKS, _PROCESSED = "_idempotency_template_hooks", "_idempotency_processed"
-# An attribute of the request: the response that `postpone` has accepted, and the number of its post-render callbacks.
-_POSTPONED = "_idempotency_postponed"
+# An attribute of the request: the response of `store_when_rendered`, and the number of its post-render callbacks.
+_PENDING = "_idempotency_pending"
 
 
 class _Once:
@@ -41,51 +37,23 @@ def note_hooks(handler: object, request: object) -> None:
     vars(request)[_HOOKS] = template_middleware(handler)
 
 
-def postpone(request: Any, response: object) -> bool:
-    """Returns True if a decorator's hook can still change the response's context, so that `finish` must store it.
+def is_unrendered(response: object) -> bool:
+    return isinstance(response, SimpleTemplateResponse) and not response.is_rendered
 
-    The outer decorators then run before the commit, which is why other views do not wait.
+
+def store_when_rendered(request: object, response: Any, store: Callable[[Any], Any]) -> None:
+    """Lets outer decorators change the template and its context. Calls `store` if one of them renders the response.
+
+    Otherwise, `finish` stores it when they have returned.
     """
-    if not isinstance(response, SimpleTemplateResponse) or response.is_rendered:
-        return False
-    if not request.resolver_match or not _has_hook(request.resolver_match.func, request.method.lower()):
-        return False
-    vars(request)[_POSTPONED] = response, len(post_render_callbacks(response))
-    return True
-
-
-def _has_hook(view: object, method: str) -> bool:
-    """Whether decorator_from_middleware() has given the view a hook. It keeps the middleware only in closures."""
-    classes = getattr(getattr(view, "view_class", None), "__mro__", ())
-    pending = [view, *(vars(each).get(name) for each in classes for name in ("dispatch", method))]
-    seen: set[int] = set()
-    while pending:
-        if id(value := pending.pop()) not in seen:
-            if getattr_static(value, "process_template_response", None):
-                return True
-            seen.add(id(value))
-            pending += _called_by(value)
-    return False
-
-
-def _called_by(value: Any) -> Iterator[object]:
-    """Yields what a view or decorator may call. It avoids isinstance(), which would evaluate a lazy object."""
-    if type(value) is FunctionType:
-        for cell in value.__closure__ or ():
-            with suppress(ValueError):  # The variable has no value yet.
-                yield cell.cell_contents
-        named = map(value.__globals__.get, value.__code__.co_names)
-        yield from (each for each in named if type(each) is FunctionType and hasattr(each, "__wrapped__"))
-    elif type(value) in (list, tuple):  # method_decorator() keeps a list of decorators.
-        yield from (each for each in value if type(each) is FunctionType)
-    else:
-        yield value.func if type(value) is partial else getattr_static(value, "__wrapped__", None)
+    response.add_post_render_callback(store)
+    vars(request)[_PENDING] = response, len(post_render_callbacks(response))
 
 
 def finish(request: object, response: Any, store: Callable[[Any], Any]) -> Any:
     """Stores the response before the post-render callbacks of outer decorators, which also process each replay."""
-    postponed, count = vars(request).pop(_POSTPONED, (None, 0))
-    if response is None or postponed is not response or response.is_rendered:
+    pending, count = vars(request).pop(_PENDING, (None, 0))
+    if response is None or pending is not response or response.is_rendered:
         return store(response)
     callbacks = post_render_callbacks(response)
     outer, callbacks[count:] = callbacks[count:], []
