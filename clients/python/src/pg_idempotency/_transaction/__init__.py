@@ -2,7 +2,7 @@
 
 A `Reservation` reserves the key, and decides from the response whether the transaction commits. Meanwhile, a `Guard`
 watches the handler's statements. Django has its own subclass, and FastAPI and Flask share `SessionReservation`,
-which adds the handling of exceptions to `SessionCommit`.
+which adds the handling of exceptions to `SessionCommit`, and leaves the writes of error handlers to `ErrorHandlers`.
 
 The handler's own transactions become savepoints. In these modules, work that the application "has committed" is
 therefore work whose savepoint it has released: it would be durable without a key, but now depends on the real COMMIT.
