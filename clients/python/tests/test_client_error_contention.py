@@ -1,17 +1,31 @@
-"""Requests with different keys count a wrong code in one row, and end in a 4xx."""
+"""Requests and calls with different keys compete for one row, in which they count a wrong code, and some then fail."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 
 import psycopg
 import pytest
 from adapter_support import only
+from callback_places import Delivery
 from comparison import new_key, rows
 from django.db import connections
 from rules_support import until
 from test_contention import BLOCKED
+from test_core import with_subject
 
 ENDINGS = ["raised", "returned", "server error"] * 3
+COUNT = "UPDATE entry SET item = item || 'x' WHERE starts_with(item, 'count')"
+
+
+def compete(database, function, arguments):
+    """Returns the results of concurrent calls, all of which have waited for the rows of `entry` at the same time."""
+    with ThreadPoolExecutor(len(arguments)) as threads, closing(psycopg.connect()) as blocker:
+        blocker.execute("SELECT FROM entry FOR UPDATE")
+        results = threads.map(function, arguments)
+        until(lambda: database.execute(BLOCKED).rowcount == len(arguments))  # Each call holds its key by now.
+        blocker.commit()
+        return list(results)
 
 
 @pytest.mark.parametrize("audits", [False, True])
@@ -20,7 +34,7 @@ def test_every_committed_increment_is_counted(adapter, database, audits):
     endings = list(ENDINGS)
 
     def guess(writer):
-        writer.commit("UPDATE entry SET item = item || 'x' WHERE item LIKE 'count%'")
+        writer.commit(COUNT)
         if (ending := endings.pop()) == "raised":
             raise writer.forbidden
         return 403 if ending == "returned" else 500
@@ -37,13 +51,32 @@ def test_every_committed_increment_is_counted(adapter, database, audits):
 
     database.execute("INSERT INTO entry (item) VALUES ('count ')")
     send, keys = adapter(guess, audit if audits else None), [new_key() for _ in ENDINGS]
-    with ThreadPoolExecutor(len(keys)) as threads, closing(psycopg.connect()) as blocker:
-        blocker.execute("SELECT FROM entry FOR UPDATE")
-        statuses = threads.map(post, keys)
-        until(lambda: database.execute(BLOCKED).rowcount == len(keys))  # Each request holds its key by now.
-        blocker.commit()
-        statuses = list(statuses)
+    statuses = compete(database, post, keys)
     assert sorted(statuses) == [403] * 6 + [500] * 3
     retries = [send(key) for key, status in zip(keys, statuses, strict=True) if status == 403]
     assert all("idempotent-replayed" in retry.headers for retry in retries)
     assert "count xxxxxx" in rows(database) and len(rows(database)) == 1 + 3 * audits
+
+
+@pytest.mark.parametrize(
+    ("place", "kind"), [("once", "sqlalchemy session"), ("consume", "async sqlalchemy session"), ("record", "psycopg2")]
+)
+def test_callbacks_commit_the_same_rows_as_without_a_key(database, place, kind):
+    def call(place, subject, fails):
+        def guess(subject):
+            subject.execute(COUNT)
+            subject.execute(
+                "INSERT INTO entry (item) SELECT 'saw ' || item FROM entry WHERE starts_with(item, 'count')"
+            )
+            if fails:
+                raise LookupError
+
+        with suppress(LookupError):
+            getattr(Delivery(subject), place)(guess)
+
+    def rows_after(place):
+        database.execute("DELETE FROM entry; INSERT INTO entry (item) VALUES ('count ')")
+        compete(database, partial(with_subject, kind, database, partial(call, place)), [False, True] * 2)
+        return rows(database)
+
+    assert rows_after(place) == rows_after("unprotected") == ["count xx", "saw count x", "saw count xx"]
