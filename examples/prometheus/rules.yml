@@ -24,7 +24,8 @@ groups:
           summary: The recovery job has not recorded a success for 15 minutes
           description: No unknown attempt is being reconciled. Check the job's schedule and log.
 
-      # The window and the pending period add up to the five minutes.
+      # The window and the pending period add up to the five minutes. The last line finds a database that is scraped
+      # only on standbys, and fires after the pending period alone.
       - alert: IdempotencyMonitoringFailed
         expr: |
           up{job="idempotency"} unless on (job, instance) (
@@ -35,11 +36,12 @@ groups:
               changes(sql_idempotency_recovery{metric="scraped_at"}[2m]) > 0
           )
           or absent(up{job="idempotency"})
+          or min by (job, system_identifier, database) (sql_idempotency_server) == 1
         for: 3m
         labels:
           severity: page
         annotations:
-          summary: The queries of these alerts have returned no current data for 5 minutes
+          summary: The queries of these alerts have returned no current data from the primary for 5 minutes
           description: The other alerts cannot fire. Check the connection to the primary, and the role's privileges.
 
       - alert: IdempotencyAttemptOverdue

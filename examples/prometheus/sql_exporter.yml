@@ -49,3 +49,12 @@ jobs:
            WHERE schemaname = 'public' AND tablename = 'recovery_jobs'
           UNION ALL
           SELECT '', 'scraped_at', extract(epoch FROM now())
+
+      # A primary and its physical standbys have the same system identifier.
+      - name: idempotency_server
+        help: Whether the server is a standby.
+        labels: [system_identifier, metric]
+        values: [value]
+        query: |
+          SELECT system_identifier::text, 'in_recovery' AS metric, pg_is_in_recovery()::int::float8 AS value
+            FROM pg_control_system()

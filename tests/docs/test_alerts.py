@@ -139,6 +139,13 @@ def test_alerts_timing(sh, tools):
     scenario("no target", dict.fromkeys(healthy, lambda now: "_"), (0, 600, "MonitoringFailed"))
     scenario("a failover", dict.fromkeys(clocks, lambda now: start if start < now < start + 180 else now), (0, 600))
 
+    server = 'sql_idempotency_server{{job="idempotency",instance="{}",database="shop",system_identifier="{}"}}'.format
+    standby = {server("exporter", 1): lambda now: 1}
+    scenario("only a standby is watched", standby, (0, 600, "MonitoringFailed"))
+    scenario("its primary is watched too", standby | {server("second", 1): lambda now: 0}, (0, 600))
+    scenario("another primary is watched", standby | {server("second", 2): lambda now: 0}, (0, 600, "MonitoringFailed"))
+    scenario("a switchover", {server("exporter", 1): lambda now: int(start < now < start + 120)}, (0, 600))
+
     sh.run("promtool check config examples/prometheus/prometheus.yml", expect=f"{len(MANUAL)} rules found")
     suite = {"rule_files": [str(PROMETHEUS / "rules.yml")], "evaluation_interval": "15s", "tests": tests}
     (sh.folder / "rules_test.json").write_text(json.dumps(suite))
@@ -247,6 +254,7 @@ def test_alerts_fire(sh, prometheus, name):
     owner("SELECT grant_idempotency('monitor', 'read', scopes => '{*}')")
     assert read("TABLE idempotency_metrics") == []
     expect(set(), CHECKLIST[:1])
+    wait_for(lambda: len(prometheus('sql_idempotency_server{database!="",system_identifier!=""} == 0')), 1)
 
     # An application without a recovery job.
     owner("""SELECT configure_operation('charge:v1', '{"retention": "10 days"}')""")
@@ -319,22 +327,18 @@ def test_alerts_by_role(sh, database, name):
 
 
 def test_alerts_on_a_standby(sh, start_server):
-    """The page names the alerts that a standby misses. Prepared transactions appear there after its promotion."""
-    start_server("shared_preload_libraries = idempotency")
+    """Each copy's query recognizes a standby, until its promotion."""
+    start_server()
     script = """. tests/harness/scenario.sh; . tests/harness/standby.sh
-                sql -c "$1" -f tests/docs/alerts.sql >/dev/null
-                sql -c "$2" >"$OUT/primary"
+                sql -c "$1" >/dev/null
                 create_standby; standby_ctl start
-                sql -h "$STANDBY" -c "$2" >"$OUT/standby"
+                PGOPTIONS='-c search_path=idempotency' sql -h "$STANDBY" -c "$2" >"$OUT/standby"
                 standby_ctl promote
-                sql -h "$STANDBY" -c "$2" >"$OUT/promoted" """
-    install = f"CREATE SCHEMA idempotency; {EDITIONS['extension']}; CREATE TABLE {RECOVERY_JOBS}"
-    sh.run(script, install, lowered("".join(CHECKLIST)))
-    primary, standby, promoted = (
-        set(re.findall(r"^Idempotency\w+", (sh.folder / it).read_text(), re.M))
-        for it in ("primary", "standby", "promoted")
-    )
-    section = (ROOT / "docs/monitoring.md").read_text().partition("### Watch the primary")[2].partition("\n#")[0]
-    assert primary == SEVERITY.keys() - {FAILED}
-    assert primary - standby == set(re.findall(r"^\| `(\w+)`", section, re.M))
-    assert promoted - standby == {"IdempotencyTransactionPrepared"}
+                PGOPTIONS='-c search_path=idempotency' sql -h "$STANDBY" -c "$2" >"$OUT/promoted" """
+    (grafana,) = (rule["data"][0]["model"]["rawSql"] for rule in GRAFANA["rules"] if rule["title"] == FAILED)
+    exporter = (PROMETHEUS / "sql_exporter.yml").read_text().rpartition("query: |")[2]
+    queries = f"""{CHECKLIST[0]} SELECT 'grafana', failed FROM ({grafana}) AS q;
+                  SELECT metric, value FROM ({exporter}) AS q"""
+    sh.run(script, f"CREATE SCHEMA idempotency; {EDITIONS['extension']}", queries)
+    assert (sh.folder / "standby").read_text().split() == [f"{FAILED}|page|", "grafana|1", "in_recovery|1"]
+    assert (sh.folder / "promoted").read_text().split() == ["grafana|0", "in_recovery|0"]
