@@ -327,6 +327,55 @@ COMMENT ON FUNCTION @extschema@.idempotency_plan_call(internal) IS
     'Internal: planner support function that rejects a statement that can lose a message, and keeps Citus from '
     'delegating a call that depends on its transaction or session';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
+RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET intervalstyle = postgres
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    is_built_in bool;
+    unresolved int8;
+BEGIN
+    contract := jsonb_populate_record(contract, settings);
+    IF contract.reconcile IS NOT FALSE THEN
+        RETURN;
+    END IF;
+    EXECUTE format('SELECT $1 IN (SELECT %s.idempotency_built_in_operations())', schema)
+       INTO is_built_in USING contract.operation;
+    IF is_built_in THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '22023', 'setting is not supported for a built-in operation',
+                'Built-in operations have no attempts. Remove the setting reconcile.', 'idempotency_invalid_argument';
+    END IF;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L '
+                   'AND (kind IN (''unknown'', ''stale'') OR released AND recovery_point IS NOT NULL)',
+                   schema, contract.operation)
+       INTO unresolved;
+    IF unresolved > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '55000', format('cannot turn off reconcile for operation "%s", because %s of its attempts may have '
+                                'acted and would be purged', contract.operation, unresolved),
+                'If the operation has payments, give the other routes a separate operation. Otherwise, first record a '
+                'verdict for each unknown or partly done attempt with reconcile_attempt().', 'idempotency_wrong_state';
+    END IF;
+    IF contract.retention IS NULL THEN
+        RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
+            HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
+    END IF;
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
+    'Internal: checks new settings after which an operation is not reconciled';
+
+COMMENT ON FUNCTION @extschema@.configure_operation(text, jsonb) IS
+    'Creates the contract of an operation or changes the named settings; JSON null resets a setting to its default. '
+    'Errors: 22023 unknown setting or invalid value, 42501 not the owner, 55000 reconcile is turned off while an '
+    'attempt needs a verdict';
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_forget_rows(
     scope text,
     account_id int8,
@@ -455,6 +504,111 @@ COMMENT ON FUNCTION @extschema@.forget_scope(text) IS
     'Erases the stored requests and responses of a scope, such as an account, a tenant or a subscriber, and returns '
     'their number. Duplicates are recognized for as long as after forget_request(). Errors: 22023 invalid argument, '
     '40001 table rewritten, 42501 scope not granted, 55000 an attempt needs a verdict';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_propagate_grant(
+    role regrole, access text, scopes text[], scope_setting text
+) RETURNS bool
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+DECLARE
+    role_name CONSTANT text := (SELECT r.rolname FROM pg_roles AS r WHERE r.oid = role::oid);
+    changes regclass;
+    node text;
+BEGIN
+    IF to_regclass('pg_catalog.pg_dist_partition') IS NULL OR role_name IS NULL THEN
+        RETURN false;
+    END IF;
+    -- Until a table is distributed, each node is a separate installation.
+    SELECT format('%s.idempotency_grant_change', e.extnamespace::regnamespace) INTO changes
+      FROM pg_extension AS e
+      JOIN pg_depend AS d ON d.refclassid = 'pg_extension'::regclass AND d.refobjid = e.oid AND d.deptype = 'e'
+      JOIN pg_dist_partition AS p ON d.classid = 'pg_class'::regclass AND p.logicalrelid = d.objid
+     WHERE e.extname = 'idempotency' AND p.partkey IS NOT NULL
+     LIMIT 1;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    IF current_setting('citus.enable_ddl_propagation') = 'off' THEN
+        -- run_command_on_all_nodes() visits each node itself. It would also turn the error into a row that is easily
+        -- overlooked, and nothing would be revoked.
+        IF starts_with(current_setting('application_name'), 'citus_run_command') THEN
+            RETURN false;
+        END IF;
+        RAISE object_not_in_prerequisite_state USING
+            MESSAGE = 'cannot change grants while citus.enable_ddl_propagation is off',
+            HINT = 'Turn that setting on, so that the change reaches all Citus nodes.';
+    END IF;
+    SELECT min(format('%s:%s', n.nodename, n.nodeport)) INTO node
+      FROM pg_dist_node AS n
+     WHERE n.isactive AND n.noderole = 'primary'
+       AND NOT EXISTS (SELECT FROM pg_dist_shard AS s JOIN pg_dist_placement AS p USING (shardid)
+                        WHERE s.logicalrelid = changes AND p.groupid = n.groupid);
+    IF node IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = format('cannot change grants on Citus node %s', node),
+            HINT = 'Run CALL distribute_idempotency() on the coordinator first.';
+    END IF;
+    -- Makes all nodes apply concurrent changes in the same order.
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', changes);
+    EXECUTE format('INSERT INTO %s VALUES (%L, %L, %L, %L)', changes, role_name, access, scopes, scope_setting);
+    RETURN true;
+END
+$function$;
+
+CREATE FUNCTION @extschema@.idempotency_check_unseen_grants(grants regclass, roles regrole[]) RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    EXECUTE format('INSERT INTO %1$s SELECT r, a, $3 FROM unnest($1) AS r, unnest($2) AS a '
+                   'WHERE NOT EXISTS (SELECT FROM %1$s AS g WHERE g.role = r AND g.access = a) '
+                   'ON CONFLICT DO NOTHING', grants)
+      USING roles, ARRAY['use', 'read', 'support', 'operate'], ARRAY['*'];
+    RAISE SQLSTATE 'IDM01';
+EXCEPTION WHEN SQLSTATE 'IDM01' THEN
+END
+$function$;
+
+COMMENT ON FUNCTION @extschema@.idempotency_check_unseen_grants(regclass, regrole[]) IS
+    'Internal: raises 40001 if one of the roles was granted access after the transaction''s snapshot';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_sync_privileges(role regrole) RETURNS void
+LANGUAGE sql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    -- Serialize grant changes, because they all update the same system catalog rows.
+    SELECT @extschema@.idempotency_execute(ARRAY[format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE',
+        '@extschema@.idempotency_grant'::regclass)]);
+    -- Above READ COMMITTED, the snapshot can still show a revoked grant. Locking its row raises 40001.
+    SELECT FROM @extschema@.idempotency_grant AS g
+     WHERE g.role = COALESCE(idempotency_sync_privileges.role, g.role) FOR KEY SHARE;
+    -- It can also miss a new grant, which would outlive a revocation, or lose its privileges below.
+    SELECT @extschema@.idempotency_check_unseen_grants('@extschema@.idempotency_grant'::regclass,
+               CASE WHEN role IS NULL THEN ARRAY(SELECT g.role FROM @extschema@.idempotency_grant AS g)
+                    ELSE ARRAY[role] END)
+     WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
+    -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
+    -- where the dump is restored.
+    DELETE FROM @extschema@.idempotency_grant AS g
+     WHERE NOT EXISTS (SELECT FROM pg_roles AS r WHERE r.oid = g.role::oid);
+    WITH grantee AS MATERIALIZED (
+        SELECT r.oid::regrole::text AS name, array_agg(g.access) AS levels
+          FROM pg_roles AS r
+          LEFT JOIN @extschema@.idempotency_grant AS g ON g.role::oid = r.oid
+         -- Skip a dropped role, which has no privileges, and the table owner, whose privileges never change.
+         WHERE r.oid = COALESCE(idempotency_sync_privileges.role, g.role)::oid AND r.rolname <> CURRENT_USER
+         GROUP BY r.oid
+    ), object AS MATERIALIZED (
+        SELECT l.privilege, array_agg(l.access) AS levels FROM @extschema@.idempotency_privilege() AS l GROUP BY 1
+    )
+    -- Each command rewrites the object's whole access control list, so it names all the roles.
+    SELECT @extschema@.idempotency_execute(array_agg(p.command))
+      FROM (SELECT format(CASE WHEN o.levels && g.levels THEN 'GRANT %s TO %s' ELSE 'REVOKE %s FROM %s' END,
+                          o.privilege, string_agg(g.name, ', ' ORDER BY g.name))
+              FROM object AS o, grantee AS g
+             GROUP BY o.privilege, o.levels && g.levels
+             ORDER BY o.privilege) AS p (command);
+END;
 
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: earlier form of idempotency_call_counts(), which dumps may still grant';

@@ -42,8 +42,11 @@ stop_node "${WORKERS[0]}"
 check 'a revocation fails to connect while a node is down' 08006 "$(sqlstate_of run -c "$revoke")"
 start_node "${WORKERS[0]}"
 check 'the failed revocation changes no node' '1 1 1 1' "$(grants_per_node)"
-setup -c 'SET citus.enable_ddl_propagation = off' -c "$revoke"
-check 'without DDL propagation, a revocation is local' '0 1 1 1' "$(grants_per_node)"
+check_match 'without DDL propagation, a revocation fails' 'cannot change grants while citus.enable_ddl_propagation is off' \
+    "$(fails run -c 'SET citus.enable_ddl_propagation = off' -c "$revoke")"
+setup -c "SELECT run_command_on_workers(\$\$DO \$do\$ BEGIN SET LOCAL citus.enable_ddl_propagation = off;
+    PERFORM idempotency.revoke_idempotency($role); END \$do\$ \$\$)"
+check 'a command that names its nodes revokes on those nodes' '1 0 0 0' "$(grants_per_node)"
 setup -c "$revoke"
 check 'a revocation reaches all nodes' '0 0 0 0' "$(grants_per_node)"
 check 'no privilege remains to prevent DROP ROLE' '' "$(PGUSER=postgres run -c 'DROP ROLE "Shop app"')"

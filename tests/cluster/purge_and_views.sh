@@ -160,8 +160,9 @@ SELECT n, 'note:v1', days || kind, '1', 1, CASE kind WHEN 'crashed' THEN gen_ran
 INSERT INTO idempotency_attempt_history (scope, operation, request_key, happened_at, event, attempt, role, login_role)
 SELECT n, 'note:v1', days || kind, at, 'begun', 1, '', '' FROM seed, unnest('{crashed,released}'::text[]) AS kind;
 SQL
-check_match 'turning reconciliation off warns' 'Affected attempts: 60' \
-    "$(as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')" | matching DETAIL)"
+check_match 'turning reconciliation off fails' 'because 60 of its attempts' \
+    "$(fails as_keeper -c "SELECT configure_operation('note:v1', '{\"reconcile\": false}')")"
+PGUSER=keeper setup -c "UPDATE operation_contract SET reconcile = false WHERE operation = 'note:v1'"
 check 'the attempts no longer raise an alert' 'attention=0 stale_attempts=0 needs_reconciliation=f' \
     "$(PGUSER=keeper named on_worker -c "SELECT (SELECT count(*) FROM idempotency_attention WHERE operation = 'note:v1') AS attention,
         (SELECT stale_attempts FROM idempotency_metrics WHERE operation = 'note:v1'), needs_reconciliation('note:v1')")"

@@ -135,6 +135,25 @@ END;
 COMMENT ON FUNCTION @extschema@.idempotency_privilege() IS
     'Internal: privileges that come with each access, for grant_idempotency() and revoke_idempotency()';
 
+-- Raises 40001 if one of the roles has a row in grants, the table idempotency_grant, that the transaction's snapshot
+-- does not show. Only an INSERT can find such a row, so the function tries one for each missing level, and
+-- rolls it back.
+CREATE FUNCTION @extschema@.idempotency_check_unseen_grants(grants regclass, roles regrole[]) RETURNS void
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+AS $function$
+BEGIN
+    EXECUTE format('INSERT INTO %1$s SELECT r, a, $3 FROM unnest($1) AS r, unnest($2) AS a '
+                   'WHERE NOT EXISTS (SELECT FROM %1$s AS g WHERE g.role = r AND g.access = a) '
+                   'ON CONFLICT DO NOTHING', grants)
+      USING roles, ARRAY['use', 'read', 'support', 'operate'], ARRAY['*'];
+    RAISE SQLSTATE 'IDM01';
+EXCEPTION WHEN SQLSTATE 'IDM01' THEN
+END
+$function$;
+COMMENT ON FUNCTION @extschema@.idempotency_check_unseen_grants(regclass, regrole[]) IS
+    'Internal: raises 40001 if one of the roles was granted access after the transaction''s snapshot';
+
 -- Makes a role's SQL privileges agree with its rows in idempotency_grant. A NULL role means every role in that table.
 -- This runs as the table owner, after a grant has changed and in idempotency_sync_grants(). A role gets the privilege
 -- on an object if it has one of the object's access levels, and otherwise loses it.
@@ -148,6 +167,11 @@ BEGIN ATOMIC
     -- Above READ COMMITTED, the snapshot can still show a revoked grant. Locking its row raises 40001.
     SELECT FROM @extschema@.idempotency_grant AS g
      WHERE g.role = COALESCE(idempotency_sync_privileges.role, g.role) FOR KEY SHARE;
+    -- It can also miss a new grant, which would outlive a revocation, or lose its privileges below.
+    SELECT @extschema@.idempotency_check_unseen_grants('@extschema@.idempotency_grant'::regclass,
+               CASE WHEN role IS NULL THEN ARRAY(SELECT g.role FROM @extschema@.idempotency_grant AS g)
+                    ELSE ARRAY[role] END)
+     WHERE current_setting('transaction_isolation') = ANY (ARRAY['repeatable read', 'serializable']);
     -- Delete the grants of dropped roles. They would be dumped as OIDs, which may belong to other roles on the server
     -- where the dump is restored.
     DELETE FROM @extschema@.idempotency_grant AS g

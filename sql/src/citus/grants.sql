@@ -67,10 +67,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_is_distributed(regclass) IS
 -- grant_idempotency() and revoke_idempotency() call this function first. If it returns false, they store the change on
 -- this server themselves. For a revocation, scopes and scope_setting are NULL. The steps are:
 --
--- 1. Return false if there is no Citus, DDL propagation is off, or the role has been dropped.
+-- 1. Return false if there is no Citus, or the role has been dropped.
 -- 2. Return false if no table of the extension is distributed yet. Such a table has a partkey, its distribution column.
--- 3. Raise an error if an active node has no copy of idempotency_grant_change, because it would miss the change.
--- 4. Insert the change into that table, whose trigger applies it on every node.
+-- 3. Raise an error if DDL propagation is off, because the caller has asked for a change that the other nodes miss.
+-- 4. Raise an error if an active node has no copy of idempotency_grant_change, because it would miss the change.
+-- 5. Insert the change into that table, whose trigger applies it on every node.
 CREATE FUNCTION @extschema@.idempotency_propagate_grant(
     role regrole, access text, scopes text[], scope_setting text
 ) RETURNS bool
@@ -82,8 +83,7 @@ DECLARE
     changes regclass;
     node text;
 BEGIN
-    IF to_regclass('pg_catalog.pg_dist_partition') IS NULL
-       OR current_setting('citus.enable_ddl_propagation', true) = 'off' OR role_name IS NULL THEN
+    IF to_regclass('pg_catalog.pg_dist_partition') IS NULL OR role_name IS NULL THEN
         RETURN false;
     END IF;
     -- Until a table is distributed, each node is a separate installation.
@@ -95,6 +95,16 @@ BEGIN
      LIMIT 1;
     IF NOT FOUND THEN
         RETURN false;
+    END IF;
+    IF current_setting('citus.enable_ddl_propagation') = 'off' THEN
+        -- run_command_on_all_nodes() visits each node itself. It would also turn the error into a row that is easily
+        -- overlooked, and nothing would be revoked.
+        IF starts_with(current_setting('application_name'), 'citus_run_command') THEN
+            RETURN false;
+        END IF;
+        RAISE object_not_in_prerequisite_state USING
+            MESSAGE = 'cannot change grants while citus.enable_ddl_propagation is off',
+            HINT = 'Turn that setting on, so that the change reaches all Citus nodes.';
     END IF;
     SELECT min(format('%s:%s', n.nodename, n.nodeport)) INTO node
       FROM pg_dist_node AS n

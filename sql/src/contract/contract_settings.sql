@@ -141,11 +141,11 @@ COMMENT ON FUNCTION @extschema@.idempotency_check_intervals(jsonb) IS
 -- configure_operation() passes the stored contract and the new settings. If reconcile is false once they are merged,
 -- this function:
 -- 1. rejects a built-in operation, which has no attempts;
--- 2. warns if there is no retention, because then nothing is purged;
--- 3. warns if there are attempts that will now expire: those that their worker has released, and those that need
---    attention, for which the view has a kind such as unknown.
+-- 2. rejects the change if an attempt needs a verdict, or was released partly done, with a checkpoint;
+-- 3. warns if there is no retention, because then nothing is purged.
 --
--- Call it before the contract is changed. Afterward, idempotency_unfinished_attempt omits those attempts.
+-- Call it before the contract is changed. Afterward, idempotency_unfinished_attempt omits those attempts, which also
+-- lets a migration run again.
 -- Both editions.
 CREATE FUNCTION @extschema@.idempotency_check_reconcile(contract @extschema@.operation_contract, settings jsonb)
 RETURNS void
@@ -170,23 +170,25 @@ BEGIN
           USING '22023', 'setting is not supported for a built-in operation',
                 'Built-in operations have no attempts. Remove the setting reconcile.', 'idempotency_invalid_argument';
     END IF;
+    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt WHERE operation = %L '
+                   'AND (kind IN (''unknown'', ''stale'') OR released AND recovery_point IS NOT NULL)',
+                   schema, contract.operation)
+       INTO unresolved;
+    IF unresolved > 0 THEN
+        EXECUTE format('SELECT %s.idempotency_raise($1, $2, $3, $4)', schema)
+          USING '55000', format('cannot turn off reconcile for operation "%s", because %s of its attempts may have '
+                                'acted and would be purged', contract.operation, unresolved),
+                'If the operation has payments, give the other routes a separate operation. Otherwise, first record a '
+                'verdict for each unknown or partly done attempt with reconcile_attempt().', 'idempotency_wrong_state';
+    END IF;
     IF contract.retention IS NULL THEN
         RAISE WARNING 'operation "%" has no retention, so its keys are never purged', contract.operation USING
             HINT = 'Set a retention too, as in {"reconcile": false, "retention": "7 days"}.';
     END IF;
-    EXECUTE format('SELECT count(*) FROM %s.idempotency_unfinished_attempt '
-                   'WHERE operation = %L AND (kind IS NOT NULL OR released)', schema, contract.operation)
-       INTO unresolved;
-    IF unresolved > 0 THEN
-        RAISE WARNING 'operation "%" has unfinished attempts, which will now expire', contract.operation USING
-            DETAIL = format('Affected attempts: %s.', unresolved),
-            HINT = 'If they may include payments, set reconcile to true again, and record their verdicts with '
-                   'reconcile_attempt() first.';
-    END IF;
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_reconcile(@extschema@.operation_contract, jsonb) IS
-    'Internal: checks new settings after which an operation is not reconciled, and warns about their consequences';
+    'Internal: checks new settings after which an operation is not reconciled';
 
 -- A setting that applies only to attempts shows that the application is going to use them. The provider secret is then
 -- created at once instead of by the first attempt, so that the next backup contains it. A setting that is absent, or is

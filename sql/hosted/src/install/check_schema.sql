@@ -19,7 +19,8 @@ BEGIN
     ELSIF owner <> current_user THEN
         RAISE insufficient_privilege USING
             MESSAGE = 'must be owner of the tables of "idempotency" in schema ' || target,
-            HINT = 'Connect as ' || quote_ident(owner) || ', or run SET ROLE ' || quote_ident(owner) || ' first.';
+            HINT = 'Connect as ' || quote_ident(owner) || '. If that role cannot log in, use SET ROLE from a member '
+                   'that has no other privileges, because a function in the schema could switch back to that member.';
     ELSIF EXISTS (SELECT FROM pg_namespace AS n, aclexplode(n.nspacl) AS a
                    WHERE n.oid = namespace AND a.privilege_type = 'CREATE'
                      AND a.grantee NOT IN (n.nspowner, quote_ident(current_user)::regrole)) THEN

@@ -36,7 +36,7 @@ SELECT state FROM begin_attempt('s', 'mail:v1', 'taken over', '1', '1 microsecon
 -- The description names no role for a run whose role is not known. Without an entry, the operator must supply the token.
 SELECT request_key, situation ~ 'role' AS names_role, next_statement ~ 'token in idempotency_keys' AS asks_for_token
   FROM idempotency_attention WHERE kind = 'stale' ORDER BY 1;
-SELECT configure_operation('mail:v1', '{"reconcile": false}');
+UPDATE operation_contract SET reconcile = false WHERE operation = 'mail:v1';
 SELECT state FROM release_attempt('s', 'mail:v1', 'has an entry', t.token('has an entry'));
 SELECT state FROM mark_attempt_unknown('s', 'mail:v1', 'marked', t.token('marked'));
 SELECT state FROM reconcile_attempt('s', 'mail:v1', 'verdict', 'completed', 'found', '2', expected_token => t.token('verdict'));

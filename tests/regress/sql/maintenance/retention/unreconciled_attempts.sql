@@ -22,10 +22,11 @@ CREATE VIEW t.keys AS
       FROM idempotency_record AS r GROUP BY 1 ORDER BY 1;
 TABLE t.reported;
 
--- The change warns about the keys that will now expire. Repeating it, as a migration does, is quiet.
+-- configure_operation() would reject this change, because the attempts already need verdicts.
+UPDATE operation_contract SET reconcile = false WHERE operation IN ('charge:v1', 'sync:v1');
+
+-- It warns if the operation has no retention, or loses it.
 \set VERBOSITY default
-SELECT configure_operation(o, '{"reconcile": false}') FROM unnest('{charge:v1,sync:v1,charge:v1}'::text[]) AS o;
--- It also warns if the operation has no retention, or loses it.
 SELECT configure_operation('note:v1', '{"reconcile": false}');
 SELECT configure_operation('note:v1', '{"retention": "1 day"}');
 SELECT configure_operation('note:v1', '{"retention": null}');

@@ -106,7 +106,9 @@ BEGIN
         ELSIF action = 'configure' THEN
             UPDATE t.world SET reconciles = t.pick(step, 'reconcile', '{t,f,f}')::bool, repeats = t.pick(step, 'repeat', '{t,f}')::bool,
                                has_tombstones = t.pick(step, 'tombstone', '{t,f}')::bool;
-            PERFORM configure_operation('walk:v1', jsonb_build_object('reconcile', w.reconciles, 'repeatable', w.repeats,
+            -- configure_operation() would not turn reconcile off while an attempt is unknown.
+            UPDATE operation_contract SET reconcile = w.reconciles FROM t.world AS w WHERE operation = 'walk:v1';
+            PERFORM configure_operation('walk:v1', jsonb_build_object('repeatable', w.repeats,
                         'repeatable_for', '1000 years',
                         'tombstone_retention', CASE WHEN w.has_tombstones THEN '48 hours' END)) FROM t.world AS w;
             PERFORM t.expect('the setting', needs_reconciliation('walk:v1'), w.reconciles) FROM t.world AS w;
