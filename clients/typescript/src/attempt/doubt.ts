@@ -1,6 +1,6 @@
 // Decides whether a handler may have ended its response early, because of a disconnect.
 import type { HeaderList } from '../http/response.js';
-import { isDefault } from '../http/status.js';
+import { hasBody, isDefault } from '../http/status.js';
 
 /** How long a handler may take to end its response after it has learned of a disconnect. */
 const REACTION_MS = 1000;
@@ -9,6 +9,8 @@ const REACTION_MS = 1000;
 export class Doubt {
   /** Whether the body is known to be sent in parts. */
   isStream = false;
+  /** Whether the handler had the whole body when it responded, even if middleware sends it in parts. */
+  isWhole = false;
 
   private isExposed = false;
   private isNoticed = false;
@@ -48,7 +50,7 @@ export class Doubt {
 
   /** Whether the body must not be replayed. */
   concerns({ status, headers, body }: { status: number; headers: HeaderList; body?: Buffer }): boolean {
-    if (!this.isExposed) return false;
+    if (!this.isExposed || this.isWhole || !hasBody(status)) return false;
     const has = (header: string, pattern = /./) =>
       headers.some(([name, value]) => name === header && pattern.test(value));
     if (has('content-type', /event-stream|ndjson/i)) return true;

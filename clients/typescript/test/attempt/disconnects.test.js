@@ -4,25 +4,31 @@ import { once } from 'node:events';
 import { PassThrough, Readable } from 'node:stream';
 import { describe, test } from 'node:test';
 import Fastify from 'fastify';
+import { Hono } from 'hono';
+import { compress } from 'hono/compress';
 import * as forFastify from 'pg-idempotency/fastify';
 import { idempotency } from 'pg-idempotency/fetch';
+import * as forHono from 'pg-idempotency/hono';
 import { Doubt } from '../../dist/attempt/doubt.js';
 import { select, until } from '../support/database.js';
 import { listen } from '../support/protocols.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { start } from './servers.js';
-import { gate, newScope } from './support.js';
+import { configure, gate, newScope } from './support.js';
 
 const HOUR_MS = 3_600_000;
 const NOTE = 'SELECT note FROM idempotency.idempotency_attempt_events WHERE scope = $1 AND note IS NOT NULL';
 const TIMED_OUT = 'the response did not end within disconnectTimeoutMs';
+
+const post = (signal, headers) =>
+  new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': 'k', ...headers }, signal });
 
 /** Starts a response that has sent "a", and disconnects its client. `prepare` may return another form of its `body`. */
 async function leaveStream(framework, overrides, prepare, extras) {
   const key = newScope(overrides);
   const body = new PassThrough();
   function handler({ request }) {
-    body.write('a');
+    if (body.writable) body.write('a');
     return { body: prepare?.(request, body) ?? body };
   }
   const send = await start(framework, handler, key.options, extras);
@@ -35,8 +41,9 @@ async function leaveStream(framework, overrides, prepare, extras) {
 }
 
 /** The attempt is complete, but a retry does not get its body. */
-async function assertWithheld({ events, state, send }) {
+async function assertWithheld({ events, logged, state, send }) {
   await until(() => events.length);
+  assert.match(String(logged), /may have cut the response short.*key="k"/);
   assert.equal(await state(), 'completed');
   assert.equal((await send()).status, 410);
 }
@@ -124,6 +131,15 @@ test("express: a stream that the socket's listener ends is not stored", async ()
   await assertWithheld(route);
 });
 
+test('express: a repeatable route runs again after a stream that may have ended early', async () => {
+  await configure('chat:v1', { repeatable: true });
+  const endAtClose = ({ socket }, body) => (body.writableEnded ? 'again' : void socket.on('close', () => body.end()));
+  const route = await leaveStream('express', { operation: 'chat:v1' }, endAtClose);
+  await until(() => route.events.length);
+  assert.deepEqual(route.outcomes(), ['failed']);
+  assert.equal((await route.send()).body, 'again');
+});
+
 test("express: a stream that earlier middleware's signal ends is not stored", async () => {
   const client = new AbortController();
   const before = (req, res, next) => (req.socket.on('close', () => client.abort()), next());
@@ -193,10 +209,8 @@ test('fetch: a file that begins after the disconnect is stored', async () => {
   const route = newScope();
   const headers = { 'content-type': 'application/pdf' };
   const served = idempotency(route.options)(() => new Response(ReadableStream.from(['a', 'b']), { headers }));
-  const send = (signal) =>
-    served(new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': 'k' }, signal }));
-  await send(AbortSignal.abort());
-  assert.equal(await (await send()).text(), 'ab');
+  await served(post(AbortSignal.abort()));
+  assert.equal(await (await served(post())).text(), 'ab');
 });
 
 test('hono: a compressed response that begins after the disconnect is stored', async () => {
@@ -214,20 +228,50 @@ test('hono: a compressed response that begins after the disconnect is stored', a
   assert.equal(retry.headers['content-encoding'], 'gzip');
 });
 
-for (const [body, status] of Object.entries({ '': 410, whole: 200 })) {
-  test(`express: a response "${body}" that begins after the socket's listener has run replays as ${status}`, async () => {
-    const route = newScope();
+const NDJSON = { 'content-type': 'application/x-ndjson' };
+
+for (const [framework, name, result, status] of [
+  ['express', 'an empty stream', { body: Readable.from([]) }, 410],
+  ['express', 'an empty text', { body: '' }, 200],
+  ['express', 'a text of JSON lines', { body: '1\n', headers: NDJSON }, 200],
+  ['fastify', 'a long text that a hook compresses', { body: 'a'.repeat(200_000) }, 200],
+]) {
+  test(`${framework}: ${name} that begins after the socket's listener has run replays as ${status}`, async () => {
+    const [route, headers] = [newScope(), { 'accept-encoding': 'gzip' }];
     let closed;
     const handler = ({ request }) =>
-      (closed = new Promise((resolve) => request.socket.on('close', () => resolve({ status: 200, body }))));
-    const send = await start('express', handler, route.options);
-    const request = send.open();
+      (closed = new Promise((resolve) => request.socket.on('close', () => resolve({ status: 200, ...result }))));
+    const send = await start(framework, handler, route.options);
+    const request = send.open({ headers });
     await until(() => Boolean(closed));
     await send.disconnect(request);
     await until(() => route.events.length);
-    assert.equal((await send()).status, status);
+    assert.equal((await send({ headers })).status, status);
   });
 }
+
+for (const [name, respond, status] of [
+  ['an empty stream', () => new Response(ReadableStream.from([])), 410],
+  ['an empty text', () => new Response(''), 200],
+  ['a text of JSON lines', () => new Response('1\n', { headers: NDJSON }), 200],
+]) {
+  test(`fetch: ${name} that begins after the disconnect replays as ${status}`, async (t) => {
+    t.mock.method(performance, 'now', () => 0);
+    const served = idempotency(newScope().options)(respond);
+    await served(post(AbortSignal.abort()));
+    assert.equal((await served(post())).status, status);
+  });
+}
+
+test('hono: a text is stored if its client leaves while it is being compressed', async (t) => {
+  t.mock.method(performance, 'now', () => 0);
+  const [client, headers] = [new AbortController(), { 'accept-encoding': 'gzip' }];
+  const leave = (c, next) => next().then(() => void setImmediate(() => client.abort()));
+  const app = new Hono().use(forHono.captureResponse, leave, compress());
+  app.post('/', forHono.idempotency(newScope().options)(), (c) => c.text('a'.repeat(2000)));
+  await (await app.request(post(client.signal, headers))).arrayBuffer();
+  assert.equal((await app.request(post(undefined, headers))).status, 200);
+});
 
 test('a stream is trusted only if it has continued after the notice', (t) => {
   const now = t.mock.method(performance, 'now', () => 0);

@@ -38,11 +38,10 @@ export function watchListeners(response: ServerResponse, ofServer: unknown[] | u
     else if (ofServer && listeners.some((listener) => !ofServer.includes(listener))) onExposed(false);
   }
   if (response.destroyed) return check('close');
-  for (const event of SOCKET_EVENTS) {
-    const onEvent = () => check(event);
-    socket.prependOnceListener(event, onEvent);
-    response.once('finish', () => socket.off(event, onEvent));
-  }
+  const own = SOCKET_EVENTS.map((event) => [event, () => check(event)] as const);
+  for (const [event, listener] of own) socket.prependOnceListener(event, listener);
+  // A single listener, because Node warns of a leak at eleven, and middleware adds its own.
+  response.once('finish', () => own.forEach(([event, listener]) => socket.off(event, listener)));
 }
 
 /** After a disconnect, reports each read that shows it. On HTTP/2, the response itself shows it. */
