@@ -11,6 +11,8 @@ import { recording } from './shared-transaction/recording.js';
 const OWN_TRANSACTION =
   "a Prisma extension runs a callback's write in a separate transaction, so a retry can repeat it; pass a client " +
   "without that extension, and call set_config on the callback's tx (docs/typescript.md#prisma)";
+const UNSUPPORTED =
+  'pg-idempotency cannot check the extensions of this release of Prisma; pass a client without extensions';
 const READ = /^(find|count|aggregate|groupBy)/;
 
 interface Operation {
@@ -24,7 +26,7 @@ type Method = (this: unknown, operation: Operation) => Promise<unknown>;
 type Internals = Record<'_request' | '_executeRequest', Method>;
 
 interface Transaction {
-  _originalClient?: Internals;
+  _originalClient?: Partial<Internals>;
   _extensions?: { isEmpty?(): boolean };
 }
 
@@ -36,8 +38,8 @@ interface Watch {
 const { watches, origin, instrumented } = sharedState('prisma-extensions', {
   /** The running calls, by the ID of their transaction. */
   watches: new Map<unknown, Watch>(),
-  /** The call on whose `tx` the current operation has begun. */
-  origin: new AsyncLocalStorage<Watch>(),
+  /** The call on whose `tx` the current operation has begun, and that operation's model. */
+  origin: new AsyncLocalStorage<{ watch: Watch; model?: string }>(),
   instrumented: new WeakSet<object>(),
 });
 
@@ -45,10 +47,10 @@ const { watches, origin, instrumented } = sharedState('prisma-extensions', {
 export async function watchExtensions<T>(tx: unknown, work: () => Promise<T>): Promise<T> {
   const id = transactionIdOf(tx);
   const { _originalClient: client, _extensions: extensions } = tx as Transaction;
-  const hasExtensions = extensions?.isEmpty?.() === false;
   // An enclosing call is already watching a nested transaction, which has the same ID.
-  if (id === undefined || !client || !hasExtensions || watches.has(id)) return work();
-  instrument(client);
+  if (id === undefined || extensions?.isEmpty?.() || watches.has(id)) return work();
+  if (!client?._request || !client._executeRequest) throw new ConfigurationError(UNSUPPORTED);
+  instrument(client as Internals);
   const watch: Watch = { id };
   watches.set(id, watch);
   try {
@@ -66,11 +68,12 @@ function instrument(client: Internals): void {
   const { _request: request, _executeRequest: execute } = client;
   function markOrigin(this: unknown, operation: Operation): Promise<unknown> {
     const watch = watches.get(operation.transaction?.id);
-    return watch ? origin.run(watch, () => request.call(this, operation)) : request.call(this, operation);
+    const run = () => request.call(this, operation);
+    return watch ? origin.run({ watch, model: operation.model }, run) : run();
   }
   async function checkAndExecute(this: unknown, operation: Operation): Promise<unknown> {
-    const watch = origin.getStore();
-    if (watch && escapes(watch, operation)) {
+    const { watch, model } = origin.getStore() ?? {};
+    if (watch && operation.model === model && escapes(watch, operation)) {
       // The provider has already acted, so an error in `record` would leave the outcome unknown.
       if (recording.getStore()) warnOnce(OWN_TRANSACTION);
       else throw (watch.failure ??= new ConfigurationError(OWN_TRANSACTION));
@@ -81,7 +84,7 @@ function instrument(client: Internals): void {
   client._executeRequest = checkAndExecute;
 }
 
-/** A write outside any transaction, such as a logger's, is meant to be independent. */
+/** A write outside any transaction is meant to be independent, like one to another model, such as an audit log. */
 function escapes(watch: Watch, { model, action, transaction }: Operation): boolean {
   const isElsewhere = transaction !== undefined && transaction.id !== watch.id && !watches.has(transaction.id);
   return isElsewhere && model !== undefined && !READ.test(action) && watches.has(watch.id) && !joinsRequest();
