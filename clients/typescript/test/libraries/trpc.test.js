@@ -1,9 +1,9 @@
-// The manual's tRPC procedure, in a batch of which one mutation fails after its first write.
+// tRPC procedures that fail after their first write.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { createTRPCClient, httpBatchLink, httpBatchStreamLink } from '@trpc/client';
-import { initTRPC } from '@trpc/server';
+import { initTRPC, TRPCError } from '@trpc/server';
 import { fetchRequestHandler } from '@trpc/server/adapters/fetch';
 import { once } from 'pg-idempotency';
 import { insert, items, newPool } from '../support/database.js';
@@ -45,3 +45,26 @@ for (const [name, link] of Object.entries({ httpBatchLink, httpBatchStreamLink }
     assert.deepEqual(await items(customer), ['chair line', 'chair order', 'lamp line', 'lamp order']);
   });
 }
+
+test("a middleware's once() around next() rolls back a failed procedure, and the retry runs it", async () => {
+  const [customer, trpc] = [randomUUID(), initTRPC.create()];
+  const keyed = trpc.procedure.use(
+    async ({ next }) => (await once(pool, customer, 'order:v1', 'k', {}, (tx) => next({ ctx: { tx } }))).response,
+  );
+  const failures = [new TRPCError({ code: 'CONFLICT' })];
+  const order = keyed.mutation(async ({ ctx }) => {
+    await ctx.tx.query(insert(customer, 'lamp'));
+    if (failures.length) throw failures.pop();
+    return 'placed';
+  });
+  const caller = trpc.router({ order }).createCaller({});
+  await assert.rejects(caller.order(), { code: 'CONFLICT' });
+  assert.deepEqual(await items(customer), []);
+  assert.equal(await caller.order(), 'placed');
+  assert.deepEqual(await items(customer), ['lamp']);
+});
+
+test("an application's own failed result is stored", async () => {
+  const result = { ok: false, error: 'sold out' };
+  assert.deepEqual((await once(pool, randomUUID(), 'order:v1', 'k', {}, () => result)).response, result);
+});
