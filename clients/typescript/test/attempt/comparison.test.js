@@ -8,7 +8,7 @@ import { generateSteps, toHandler } from '../comparison/generated.js';
 import { QUERY_STYLES, CLIENT_ERROR_STYLES } from '../comparison/queries.js';
 import { RESPONSE_STYLES } from '../comparison/responses.js';
 import { insert, items, select, until } from '../support/database.js';
-import { cases, generator } from '../support/random.js';
+import { cases, generator, testsSharedCode } from '../support/random.js';
 import { FRAMEWORKS, serve } from '../support/servers.js';
 import { pool } from './support.js';
 
@@ -74,7 +74,10 @@ for (const framework of FRAMEWORKS) {
   describe(framework, () => {
     let shared;
     const compare = async (...args) => (await (shared ??= comparison(framework)))(...args);
-    for (const [name, style] of Object.entries({ ...QUERY_STYLES, ...CLIENT_ERROR_STYLES }))
+    for (const [name, style] of Object.entries({
+      ...(testsSharedCode(framework) && QUERY_STYLES),
+      ...CLIENT_ERROR_STYLES,
+    }))
       test(name, () => compare(style));
 
     for (const [name, entry] of Object.entries(RESPONSE_STYLES[framework] ?? {})) {

@@ -7,6 +7,7 @@ import { afterCommit, configureOperation, InProgressError, once, ResponseNotStor
 import { idempotency } from 'pg-idempotency/fetch';
 import { httpError, inTransaction } from '../comparison/queries.js';
 import { insert, items, select } from '../support/database.js';
+import { testsSharedCode } from '../support/random.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { gate, ignore, pool, route, wrapper } from './support.js';
 
@@ -56,6 +57,7 @@ for (const framework of FRAMEWORKS) {
         assert.deepEqual(logged, []);
       });
 
+      if (!testsSharedCode(framework)) return;
       test('rolls back without an error with rollbackClientErrors: true', async () => {
         const { send, rows, logged } = await route(framework, limit, { ...options, rollbackClientErrors: true });
         assert.equal((await send({ key })).status, 429);

@@ -14,5 +14,10 @@ export function generator(seed = Number(process.env.SEED ?? 1)) {
   };
 }
 
+export const IS_LONG = process.env.LONG === '1';
+
 /** `LONG=1` generates more cases. */
-export const cases = (count, long = 10 * count) => (process.env.LONG === '1' ? long : count);
+export const cases = (count, long = 10 * count) => (IS_LONG ? long : count);
+
+/** Code that the adapters share is tested with one on Node's objects and one on the Fetch API's, or all with `LONG=1`. */
+export const testsSharedCode = (framework) => IS_LONG || framework === 'express' || framework === 'hono';
