@@ -32,7 +32,7 @@ const INTERVAL = when("an interval with a unit, such as '7 days' or '30 seconds'
 /**
  * Creates an operation's contract, or changes the named settings of an existing one. Call it in a migration, as the
  * owner of the tables. Throws `InvalidArgumentError` for an unknown setting or an invalid value, and `TypeError` for
- * `undefined`. Warnings, such as the one about unfinished attempts that will now expire, are not thrown; look for them
+ * `undefined`. Turning `reconcile` off fails while an attempt needs a verdict. Warnings are not thrown; look for them
  * in the server's log. Commits, unless a transaction is already open.
  */
 export async function configureOperation<Tx = ClientBase>(
