@@ -6,13 +6,18 @@ from io import StringIO
 import psycopg
 import pytest
 from adapter_support import only
+from callback_places import Delivery
 from comparison import add, new_key, reason, rows
 from django.db import IntegrityError, connection
+from pg_idempotency import ConfigurationError
 from rules_support import flask_app, send_to
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.util import await_only
+from test_core import subject  # noqa: F401
+from test_session_locks import on_raw_cursor
 from werkzeug.exceptions import Forbidden
 
+# ruff: noqa: F811
 COPY = "COPY entry (item) FROM STDIN"
 
 
@@ -105,3 +110,44 @@ def test_copy_on_a_cursor_of_the_driver_before_a_failed_statement(adapter):
         return 403
 
     assert reason(adapter(handler)(new_key())) == (500, "configuration")
+
+
+def ending(sql):
+    """Returns a service that writes before and after a statement on a raw cursor."""
+
+    def service(subject):
+        subject.write()
+        on_raw_cursor(subject)(sql)
+        subject.write()
+
+    return service
+
+
+@pytest.mark.parametrize(
+    ("subject", "sql"),
+    [("django", "COMMIT"), ("sqlalchemy session", "ROLLBACK AND CHAIN"), ("async sqlalchemy session", "COMMIT")],
+    indirect=["subject"],
+)
+def test_raw_cursor_cannot_end_the_transaction_of_a_callback(subject, sql):
+    with pytest.raises(ConfigurationError, match="committed or rolled back"):
+        Delivery(subject).consume(ending(sql))
+    assert subject.count() == 0
+
+
+@pytest.mark.parametrize("subject", ["django", "sqlalchemy session"], indirect=True)
+def test_raw_cursor_can_commit_in_record(subject):
+    Delivery(subject).record(ending("COMMIT"))
+    assert subject.count() == 2
+
+
+@only(["django", "flask"])
+def test_raw_cursor_cannot_end_the_transaction_of_a_route(adapter, database):
+    def handler(writer):
+        writer.add("a")
+        driver_of(writer).execute("ROLLBACK AND CHAIN")
+        driver_of(writer).execute("INSERT INTO entry (item) VALUES ('b')")
+        driver_of(writer).execute("COMMIT")
+        return 201
+
+    assert reason(adapter(handler)(new_key())) == (500, "configuration")
+    assert not rows(database)

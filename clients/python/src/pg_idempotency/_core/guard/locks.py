@@ -1,5 +1,6 @@
 """Decides when a session-level advisory lock must be kept, so that it lasts as long as the writes under it."""
 
+from ..._database.statements import Row, literal
 from ...errors import is_advisory_deadlock
 from .statements import SESSION_LOCKS, SESSION_UNLOCKS, Kind, Statement
 
@@ -11,6 +12,22 @@ KEEP_LOCKS = """SELECT pg_catalog.count(CASE
          ELSE pg_catalog.pg_try_advisory_xact_lock(classid::int4, objid::int4) END)
       FROM pg_catalog.pg_locks, LATERAL (SELECT classid::int8 AS high, objid::int8 AS low) AS halves
      WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()"""
+_LOCK_NAME = "ROW(classid, objid, objsubid, mode)::text"
+LIST_LOCKS = f"""SELECT pg_catalog.pg_backend_pid(), coalesce(pg_catalog.string_agg({_LOCK_NAME}, ''), '')
+      FROM pg_catalog.pg_locks WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()"""
+
+
+def release_later_locks(listed: Row) -> str:
+    """Returns a query that unlocks, once, each lock that is newer than a row of LIST_LOCKS. True if it found any."""
+    pid, names = listed
+    return f"""SELECT pg_catalog.bool_or(CASE
+         WHEN objsubid = 1 AND mode = 'ShareLock' THEN pg_catalog.pg_advisory_unlock_shared(high << 32 | low)
+         WHEN objsubid = 1 THEN pg_catalog.pg_advisory_unlock(high << 32 | low)
+         WHEN mode = 'ShareLock' THEN pg_catalog.pg_advisory_unlock_shared(classid::int4, objid::int4)
+         ELSE pg_catalog.pg_advisory_unlock(classid::int4, objid::int4) END)
+      FROM pg_catalog.pg_locks, LATERAL (SELECT classid::int8 AS high, objid::int8 AS low) AS halves
+     WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid() AND pid = {pid}
+       AND pg_catalog.strpos({literal(names)}, {_LOCK_NAME}) = 0"""
 
 
 class SessionLocks:
@@ -21,6 +38,8 @@ class SessionLocks:
         """The connection has taken such a lock. Text cannot show how many of them remain."""
         self.has_deadlocked = False
         """A statement was the victim of a deadlock that a kept lock may have caused, in this or another process."""
+        self.earlier: Row | None = None
+        """In `record`, the row of LIST_LOCKS from before its first lock."""
         self._are_kept = self._has_driver_writes = False
 
     def must_keep(self, statement: Statement, *, has_written: bool) -> bool:
