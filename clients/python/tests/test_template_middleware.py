@@ -77,12 +77,12 @@ def test_outer_decorator_that_renders_continues_after_the_commit(database):
     assert [send(key).content for _ in range(2)] == [b"wrapped [1234]"] * 2
 
 
-def writing(sql):
+def writing(sql, status=200):
     @idempotent(scope=lambda _: "ada", mode="transaction")
     def view(request):
         django_support.add()
         execute(sql)
-        return TemplateResponse(request, engines["django"].from_string("done"))
+        return TemplateResponse(request, engines["django"].from_string("done"), status=status)
 
     return view
 
@@ -118,3 +118,32 @@ def test_outer_decorator_changes_the_content_of_a_replay_once(database):
 
 def test_template_response_commits_inside_an_outer_block(database, atomic_requests):
     compare(database, django_support.sender(transaction.atomic(writing("SELECT 1"))), 200, "a")
+
+
+def audited(view):
+    def outer(request):
+        response = view(request)
+        django_support.add("log")
+        return response
+
+    return django_support.sender(outer)
+
+
+def test_write_of_an_outer_decorator_survives_a_server_error(database, atomic_requests):
+    database.execute("DELETE FROM entry")
+    assert audited(writing("SELECT 1", 503))(new_key()).status_code == 503
+    assert rows(database) == ["log"]
+
+
+def test_write_of_an_outer_decorator_does_not_store_a_client_error(database):
+    @idempotent(scope=lambda _: "ada", mode="transaction", required=True)
+    def invalid(request):
+        return TemplateResponse(request, engines["django"].from_string("invalid"), status=422)
+
+    database.execute("DELETE FROM entry")
+    assert audited(invalid)(new_key()).status_code == 422
+    assert rows(database) == ["log"]
+
+
+def test_client_error_keeps_the_writes_of_the_view(database):
+    compare(database, django_support.sender(writing("SELECT 1", 422)), 422, "a")
