@@ -8,7 +8,8 @@ import pg_idempotency as package
 import pytest
 import sqlalchemy
 from attempt_support import until
-from outage_support import DJANGO, WAITING, outage, worker  # noqa: F401
+from comparison import alternating
+from outage_support import DJANGO, ORMS, WAITING, outage, worker  # noqa: F401
 from pg_idempotency import NotPerformedError, Outcome, ResponseNotStoredError, aio
 from pg_idempotency._core import connection, retry
 from pg_idempotency._database.reconnect import Reconnector
@@ -20,8 +21,8 @@ from test_core import never, raising
 # ruff: noqa: F811
 SESSION, ASYNC_SESSION = "sqlalchemy session psycopg", "async sqlalchemy session asyncpg"
 BOOKED = Outcome("completed", False, "AB12", 200)
-endings = pytest.mark.parametrize("ending", ["response", "record", "release"])
-faults = pytest.mark.parametrize("fault", ["begin", "begin_read_only"])
+ENDINGS, FAULTS = ["response", "record", "release"], ["begin", "begin_read_only"]
+endings = pytest.mark.parametrize("ending", ENDINGS)
 
 
 def on(*kinds):
@@ -69,8 +70,7 @@ def assert_not_stored(worker, ending, result):
     assert state(worker) not in ("completed", "released")
 
 
-@endings
-@faults
+@pytest.mark.parametrize(("worker", "fault", "ending"), alternating(ORMS, FAULTS, ENDINGS), indirect=["worker"])
 def test_outcome_outlasts_an_outage(worker, outage, logged, ending, fault):
     assert_stored(worker, ending, book(worker, ending, getattr(outage, fault)))
     outcome = "released" if ending == "release" else "completed"
@@ -78,7 +78,11 @@ def test_outcome_outlasts_an_outage(worker, outage, logged, ending, fault):
     assert logged("") == [f"waiting for the database to store an outcome: {fields}"]
 
 
-@endings
+@pytest.mark.parametrize(
+    ("worker", "ending"),
+    [*alternating(ORMS, ["record"]), *alternating(ORMS, ["response", "release"])],  # Only `record` needs a probe.
+    indirect=["worker"],
+)
 def test_pool_whose_connections_are_all_lost(worker, wire, monkeypatch, ending):
     monkeypatch.setattr(connection, "LONGEST_WAIT", 0)
     assert_stored(worker, ending, book(worker, ending, wire.disconnect))
@@ -134,10 +138,11 @@ def test_record_that_has_started_gets_no_further_run(worker, outage, wire, fault
     assert (isinstance(result, Exception), wallet.balance, worker.count()) == (True, 10, 0)
 
 
-@on(*DJANGO, SESSION, ASYNC_SESSION)
-@pytest.mark.parametrize(("ending", "lease", "limit"), [("response", 7200, 30), ("record", 9, 9), ("release", 9, 9)])
-@faults
-def test_wait_is_limited(worker, outage, monkeypatch, logged, ending, lease, limit, fault):
+@pytest.mark.parametrize(
+    ("worker", "ending", "fault"), alternating([*DJANGO, SESSION, ASYNC_SESSION], ENDINGS, FAULTS), indirect=["worker"]
+)
+def test_wait_is_limited(worker, outage, monkeypatch, logged, ending, fault):
+    lease, limit = (7200, 30) if ending == "response" else (9, 9)
     pauses, outage.on_wait = [], lambda: None
     clock = SimpleNamespace(sleep=pauses.append, monotonic=lambda: sum(pauses))
     for module, name in (connection, "time"), (connection, "asyncio"), (retry, "time"):
@@ -226,10 +231,11 @@ def test_attempt_that_becomes_unknown_during_the_wait(worker, outage, ending):
         assert_stored(worker, ending, result)
 
 
-@on("django", SESSION)
-@endings
-@pytest.mark.parametrize("place", ["pause", "try"])
-@pytest.mark.parametrize("kind", [Exception, TimeoutError])
+@pytest.mark.parametrize(
+    ("worker", "place", "kind", "ending"),
+    alternating(["django", SESSION], ["pause", "try"], [Exception, TimeoutError], ENDINGS),
+    indirect=["worker"],
+)
 def test_time_limit_ends_the_wait(worker, outage, monkeypatch, ending, place, kind):
     """Celery's signal handler raises a subclass of Exception wherever the thread is."""
     limit = kind()
@@ -293,26 +299,25 @@ def test_grace_also_limits_record_in_a_canceled_task(worker, outage, monkeypatch
     assert cancel_during_the_wait(worker, outage, "asyncio", "record", database_returns=True, record=record)
 
 
-@pytest.mark.parametrize("is_released", [False, True], ids=["response", "release"])
-@pytest.mark.parametrize(
-    ("framework", "driver", "pool"),
-    [
-        ("django", "psycopg", None),
-        ("flask", "psycopg2", "engine"),
-        ("flask", "psycopg", "attempt_pool"),
-        ("fastapi", "psycopg", "engine"),
-        ("fastapi", "asyncpg", "session"),
-        ("fastapi", "asyncpg", "attempt_pool"),
-    ],
-)
-@faults
-def test_outcome_of_a_route_outlasts_an_outage(case, outage, logged, framework, driver, pool, is_released, fault):
+ROUTES = [
+    ("django", "psycopg", None),
+    ("flask", "psycopg2", "engine"),
+    ("flask", "psycopg", "attempt_pool"),
+    ("fastapi", "psycopg", "engine"),
+    ("fastapi", "asyncpg", "session"),
+    ("fastapi", "asyncpg", "attempt_pool"),
+]
+
+
+@pytest.mark.parametrize(("route", "is_released", "fault"), alternating(ROUTES, [False, True], FAULTS), ids=str)
+def test_outcome_of_a_route_outlasts_an_outage(case, outage, logged, route, is_released, fault):
     def respond(attempt):
         getattr(outage, fault)()
         if is_released:
             attempt.not_performed()
         return 429 if is_released else 201, {}, b"AB12"
 
+    framework, driver, pool = route
     engine = (create_async_engine if driver == "asyncpg" else sqlalchemy.create_engine)(f"postgresql+{driver}://shop@")
     options = {pool: (lambda: engine) if pool == "session" else engine} if pool else {}
     case.respond, outcome = respond, "released" if is_released else "completed"

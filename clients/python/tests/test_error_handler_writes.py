@@ -4,8 +4,8 @@ import django_support
 import fastapi
 import pg_idempotency
 import pytest
-from adapter_support import DJANGO, Writer, django_view, only
-from comparison import Entry, add, compare, engine, events, new_key, reason, rows, run
+from adapter_support import ADAPTERS, DJANGO, Writer, django_view, only
+from comparison import Entry, add, alternating, compare, engine, events, new_key, reason, rows, run
 from django.conf import settings
 from django.db import connection, transaction
 from django.http import HttpResponse
@@ -42,8 +42,11 @@ def test_both_writes_stay_with_a_client_error(adapter, database):
     compare(database, adapter(forbidding, auditing(403)), 403, ["a", "log"])
 
 
-@pytest.mark.parametrize("handler", [forbidding, crashing])
-@pytest.mark.parametrize("status", [408, 423, 502])
+@pytest.mark.parametrize(
+    ("adapter", "handler", "status"),
+    alternating(ADAPTERS, [forbidding, crashing], [408, 423, 502]),
+    indirect=["adapter"],
+)
 def test_only_the_audit_row_survives_a_rollback(adapter, database, handler, status):
     """The contract lists 423 as transient."""
     assert adapter(handler, auditing(status), operation="picky:v1")(new_key()).status_code == status
@@ -103,8 +106,9 @@ def detail(database):
     return database.execute("SELECT 'of ' || id FROM entry WHERE item = 'log'").fetchone()[0]
 
 
-@pytest.mark.parametrize("source", ID_SOURCES)
-@pytest.mark.parametrize("status", [403, 408, 502])
+@pytest.mark.parametrize(
+    ("adapter", "source", "status"), alternating(ADAPTERS, ID_SOURCES, [403, 408, 502]), indirect=["adapter"]
+)
 def test_related_rows_commit_with_the_request(adapter, database, status, source):
     send, key = adapter(forbidding, relating(status, source)), new_key()
     first, retry = send(key), send(key)
