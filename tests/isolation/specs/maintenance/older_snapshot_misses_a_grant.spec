@@ -1,4 +1,5 @@
 # A change of a role's access fails with 40001 if its snapshot misses a grant to that role, and the retry succeeds.
+# The SQL edition raises no error. It revokes the named level, and the privileges that it shares with the missed one.
 
 setup
 {
@@ -22,6 +23,7 @@ teardown
 session current
 step a_begin { BEGIN; }
 step a_grant { SELECT outcome($$SELECT grant_idempotency('idempotency_test_granted', 'use', ARRAY['*'])$$); }
+step a_other { SELECT outcome($$SELECT grant_idempotency('idempotency_test_other', 'use', ARRAY['*'])$$); }
 step a_commit { COMMIT; }
 step a_rollback { ROLLBACK; }
 step access
@@ -49,4 +51,5 @@ permutation b_support a_begin a_grant b_revoke_support a_commit access
 # There is no error after a rollback, for a grant to another role, or for the transaction's own changes.
 permutation a_begin a_grant b_revoke_use a_rollback
 permutation a_begin a_grant b_other a_commit
+permutation a_begin a_other b_revoke_use a_commit
 permutation b_begin b_support b_revoke_use b_sync b_revoke_support b_commit access

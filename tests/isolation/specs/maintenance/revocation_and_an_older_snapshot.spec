@@ -1,6 +1,5 @@
 # A transaction whose snapshot still shows a revoked grant does not restore or retain that grant's privileges. The
-# extension raises 40001, and the retry succeeds. The SQL edition does so only for a revocation, and otherwise ignores the
-# revoked grant.
+# extension raises 40001, and the retry succeeds. The SQL edition ignores the revoked grant.
 
 setup
 {
