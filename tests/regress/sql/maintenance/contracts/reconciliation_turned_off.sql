@@ -23,7 +23,10 @@ SELECT o, t.turn_off(o) FROM unnest('{released:v1,running:v1}'::text[]) AS o;
 SELECT state FROM fail_attempt('s', 'running:v1', 'k', :a);
 SELECT t.turn_off('running:v1');
 
--- Verdicts allow the change.
-SELECT state FROM unnest('{unknown:v1,crashed:v1,checkpoint:v1}'::text[]) AS o,
-                  reconcile_attempt('s', o, 'k', 'completed', 'not looked up', '{}', 500);
+-- Verdicts for the attempts that the hint names allow the change.
+SELECT o, state
+  FROM unnest(ARRAY(SELECT operation FROM idempotency_attention WHERE request_key = 'k'
+                     UNION SELECT operation FROM idempotency_keys WHERE state = 'pending' AND recovery_point IS NOT NULL
+                     ORDER BY 1)) AS o,
+       reconcile_attempt('s', o, 'k', 'completed', 'not looked up', '{}', 500);
 SELECT o, t.turn_off(o) FROM unnest('{unknown:v1,crashed:v1,checkpoint:v1}'::text[]) AS o;
