@@ -564,9 +564,9 @@ BEGIN
     EXECUTE format('INSERT INTO %1$s SELECT r, a, $3 FROM unnest($1) AS r, unnest($2) AS a '
                    'WHERE NOT EXISTS (SELECT FROM %1$s AS g WHERE g.role = r AND g.access = a) '
                    'ON CONFLICT DO NOTHING', grants)
-      USING roles, ARRAY['use', 'read', 'support', 'operate'], ARRAY['*'];
+      USING roles, ARRAY['use', 'read', 'support', 'operate'], '{}'::text[];
     RAISE SQLSTATE 'IDM01';
-EXCEPTION WHEN SQLSTATE 'IDM01' THEN
+EXCEPTION WHEN SQLSTATE 'IDM01' OR integrity_constraint_violation OR raise_exception THEN
 END
 $function$;
 

@@ -136,8 +136,9 @@ COMMENT ON FUNCTION @extschema@.idempotency_privilege() IS
     'Internal: privileges that come with each access, for grant_idempotency() and revoke_idempotency()';
 
 -- Raises 40001 if one of the roles has a row in grants, the table idempotency_grant, that the transaction's snapshot
--- does not show. Only an INSERT can find such a row, so the function tries one for each missing level, and
--- rolls it back.
+-- does not show. Only an INSERT can find such a row, so the function tries one, without scopes, for each missing level,
+-- and rolls it back. If the owner's constraint or trigger rejects that row, the check ends: a revocation must not fail
+-- because of a grant that nobody has asked for.
 CREATE FUNCTION @extschema@.idempotency_check_unseen_grants(grants regclass, roles regrole[]) RETURNS void
 LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
 SET search_path = pg_catalog, pg_temp
@@ -146,9 +147,9 @@ BEGIN
     EXECUTE format('INSERT INTO %1$s SELECT r, a, $3 FROM unnest($1) AS r, unnest($2) AS a '
                    'WHERE NOT EXISTS (SELECT FROM %1$s AS g WHERE g.role = r AND g.access = a) '
                    'ON CONFLICT DO NOTHING', grants)
-      USING roles, ARRAY['use', 'read', 'support', 'operate'], ARRAY['*'];
+      USING roles, ARRAY['use', 'read', 'support', 'operate'], '{}'::text[];
     RAISE SQLSTATE 'IDM01';
-EXCEPTION WHEN SQLSTATE 'IDM01' THEN
+EXCEPTION WHEN SQLSTATE 'IDM01' OR integrity_constraint_violation OR raise_exception THEN
 END
 $function$;
 COMMENT ON FUNCTION @extschema@.idempotency_check_unseen_grants(regclass, regrole[]) IS

@@ -231,6 +231,12 @@ SELECT pg_temp.try('a') AS a, pg_temp.try('b') AS b,
        (SELECT count(*) FROM idempotency_operations) > 0 AS sees_operations;
 RESET ROLE;
 
+-- The owner's constraint on new grants does not prevent a revocation above READ COMMITTED.
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+ALTER TABLE idempotency_grant ADD CHECK (access <> 'operate') NOT VALID;
+SELECT revoke_idempotency('idempotency_test_reader');
+ROLLBACK;
+
 SELECT count(*) FROM (SELECT revoke_idempotency(role::regrole) FROM (SELECT DISTINCT role FROM idempotency_grant) AS g) AS r;
 TABLE idempotency_grant;
 DROP OWNED BY idempotency_test_user, idempotency_test_reader, idempotency_test_operator,
