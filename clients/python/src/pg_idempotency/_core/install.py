@@ -32,8 +32,8 @@ def configure_operation(
 
     Each further keyword is a setting of the contract, such as `retention=timedelta(days=7)` or `reconcile=False`. Pass
     a `timedelta` for an interval, a list for an array, and None to restore a default. An unknown setting or an invalid
-    value raises `InvalidArgumentError`, and changes nothing. Warnings, such as the one about unfinished attempts that
-    will now expire, are not raised; look for them in the server's log.
+    value raises `InvalidArgumentError`, and changes nothing. Turning `reconcile` off fails while an attempt needs a
+    verdict. Warnings are not raised; look for them in the server's log.
 
     Call it in a migration, as the owner of the tables. It also works with `alembic upgrade --sql`, and does nothing on
     other databases.
