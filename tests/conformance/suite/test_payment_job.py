@@ -75,6 +75,19 @@ def test_job_that_cannot_finish_a_row_records_no_success(customer, database, con
 
 
 @each_package
+def test_job_that_cannot_cancel_an_intent_records_no_success(customer, database, stripe, order):
+    leave_unknown(customer, order, confirm="500 before")
+    follow_next_statement(customer, order, "refused")
+    before = database.execute(LAST_SUCCESS).fetchone()
+    stripe.faults = {"cancel": "403"}
+    job = customer.start_job()
+    job.communicate(timeout=600)
+    database.execute("DELETE FROM payments WHERE order_id = %s", [order])  # Other tests' jobs would find it.
+    assert job.returncode == 1
+    assert database.execute(LAST_SUCCESS).fetchone() == before
+
+
+@each_package
 def test_job_leaves_running_payments_alone(customer, database, stripe):
     orders = customer.new_orders(2)
     with stripe.stalled("before confirm") as held:
