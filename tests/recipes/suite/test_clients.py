@@ -46,7 +46,14 @@ BUSY, UNAVAILABLE = http.problem(InProgressError()), http.problem(UnavailableErr
 REPLAYED = "idempotent-replayed", "true"
 CUT = "Content-Length", "99"  # The connection closes before the body is complete.
 # The responses to the successive tries. The last one repeats.
-LASTING = {"in_progress": [BUSY], "unavailable": [UNAVAILABLE], "gateway": [plain(502)], "timeout": [STALLED]}
+LASTING = {
+    "in_progress": [BUSY],
+    "unavailable": [UNAVAILABLE],
+    "gateway": [plain(502)],
+    "timeout": [STALLED],
+    "limited_briefly": [plain(429, ("retry-after", "0"))],
+    "limited_with_an_invalid_time": [plain(429, ("retry-after", "soon"))],
+}
 ENDING = {
     "restart": [LOST, plain(502), plain(522), UNAVAILABLE, plain(500), BUSY, plain(201, REPLAYED)],
     "cut_body": [plain(201, CUT), plain(201, CUT, REPLAYED), plain(402, CUT, REPLAYED), plain(402, REPLAYED)],
