@@ -62,10 +62,8 @@ def buffered(body: Any) -> bytes | None:
 
 
 class RetryingPoolManager(PoolManager):
-    def __init__(self, **options: Any) -> None:
-        super().__init__(retries=_RETRY, **options)
-
     def urlopen(self, *args: Any, **kwargs: Any) -> BaseHTTPResponse:
+        kwargs.setdefault("retries", _RETRY)  # After a redirect, urllib3 2.3 ignores the manager's own setting.
         return super().urlopen(*args, **kwargs | {"body": buffered(kwargs.get("body"))})
 
 

@@ -242,17 +242,17 @@ def test_body_is_resent_whole_or_not_at_all(library: str) -> None:
 
 @pytest.mark.parametrize("library", ["urllib3", "requests"])
 @pytest.mark.parametrize("kind", ["file", "generator"])
-def test_redirect_gets_the_whole_body(library: str, kind: str) -> None:
-    bodies = []
+def test_target_of_a_redirect_is_retried_with_the_whole_body(library: str, kind: str) -> None:
+    bodies, statuses = [], [503, 201]
 
     def respond(handler, body):
         bodies.append(received(handler, body))
-        return (307, {"Location": "/imports"}, "") if handler.path == "/" else (201, {}, "")
+        return (307, {"Location": "/imports"}, "") if handler.path == "/" else (statuses.pop(0), {}, "")
 
     with http_server(respond) as url:
         ((status, _),) = in_python(library, [("POST", url, 30, kind)])
     assert status == 201
-    assert bodies == [b"".join(ROWS)] * 2
+    assert bodies == [b"".join(ROWS)] * 3
 
 
 def test_urllib3_follows_a_replayed_redirect():
