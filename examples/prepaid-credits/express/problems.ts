@@ -1,6 +1,6 @@
 // Error responses, in the same problem+json format as the adapter's.
 import { STATUS_CODES } from 'node:http';
-import type { ErrorRequestHandler } from 'express';
+import type { ErrorRequestHandler, RequestHandler } from 'express';
 
 /** Anyone can send this much, because the body is read before authentication. */
 export const MAX_BODY_BYTES = 1024 * 1024;
@@ -16,6 +16,14 @@ export class Problem extends Error {
     super(message, options);
   }
 }
+
+/** A parser discards the rest of a body that is too large. Without this, `captureBody` would keep up to 16 MiB of it. */
+export const hideDiscardedBody: RequestHandler = (req, _res, next) => {
+  const emit = req.emit.bind(req);
+  const isDiscarded = () => req.readableFlowing && !req.listenerCount('data');
+  req.emit = (event: string, ...args: unknown[]) => (event === 'data' && isDiscarded() ? false : emit(event, ...args));
+  next();
+};
 
 /** Place it directly after the body parsers, whose errors are the client's. */
 export const rejectBody: ErrorRequestHandler = (error, _req, _res, next) => {
