@@ -1,12 +1,13 @@
-// Notices an extension that moves a write on `tx` into a transaction of its own, as the usual one for row-level security
-// does. No public API shows that, so this wraps two private methods of Prisma's client.
+// Keeps the writes on `tx` in its transaction. A batch would leave it, and so does the usual extension for row-level
+// security, which is rejected. No public API shows either, so this wraps two private methods of Prisma's client.
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { sharedState } from '../support/copies.js';
 import { warnOnce } from '../support/warnings.js';
-import { ConfigurationError } from './errors.js';
+import { ConfigurationError, UnfinishedError } from './errors.js';
 import { transactionIdOf } from './prisma-test-proxy.js';
 import { joinsRequest } from './shared-transaction/prisma-pool.js';
 import { recording } from './shared-transaction/recording.js';
+import { accessOf, mayWriteUntagged } from './sql-text/access.js';
 
 const OWN_TRANSACTION =
   "a Prisma extension runs a callback's write in a separate transaction, so a retry can repeat it; pass a client " +
@@ -18,9 +19,12 @@ const READ = /^(find|count|aggregate|groupBy)/;
 interface Operation {
   model?: string;
   action: string;
-  transaction?: { id: unknown };
+  clientMethod?: string;
+  args?: unknown;
+  /** Only a batch has `lock`, which opens when each of its operations has called `then`. */
+  transaction?: { id: unknown; lock?: { then(): unknown } };
 }
-type Method = (this: unknown, operation: Operation) => Promise<unknown>;
+type Method = (this: Transaction, operation: Operation) => Promise<unknown>;
 
 /** An operation passes through `_request`, then the extensions, and then `_executeRequest`. */
 type Internals = Record<'_request' | '_executeRequest', Method>;
@@ -28,18 +32,21 @@ type Internals = Record<'_request' | '_executeRequest', Method>;
 interface Transaction {
   _originalClient?: Partial<Internals>;
   _extensions?: { isEmpty?(): boolean };
+  _createPrismaPromise(run: (transaction: Operation['transaction']) => Promise<unknown>): PromiseLike<unknown>;
 }
 
 interface Watch {
   id: unknown;
   failure?: Error;
+  /** Whether an extension has moved a raw statement, which may be one of the package's. */
+  hasMovedSql?: boolean;
 }
 
 const { watches, origin, instrumented } = sharedState('prisma-extensions', {
   /** The running calls, by the ID of their transaction. */
   watches: new Map<unknown, Watch>(),
-  /** The call on whose `tx` the current operation has begun, and that operation's model. */
-  origin: new AsyncLocalStorage<{ watch: Watch; model?: string }>(),
+  /** The call on whose `tx` the current operation has begun, and that operation's model or SQL. */
+  origin: new AsyncLocalStorage<{ watch: Watch; model?: string; sql?: string }>(),
   instrumented: new WeakSet<object>(),
 });
 
@@ -48,8 +55,11 @@ export async function watchExtensions<T>(tx: unknown, work: () => Promise<T>): P
   const id = transactionIdOf(tx);
   const { _originalClient: client, _extensions: extensions } = tx as Transaction;
   // An enclosing call is already watching a nested transaction, which has the same ID.
-  if (id === undefined || extensions?.isEmpty?.() || watches.has(id)) return work();
-  if (!client?._request || !client._executeRequest) throw new ConfigurationError(UNSUPPORTED);
+  if (id === undefined || watches.has(id)) return work();
+  if (!client?._request || !client._executeRequest) {
+    if (extensions?.isEmpty?.()) return work();
+    throw new ConfigurationError(UNSUPPORTED);
+  }
   instrument(client as Internals);
   const watch: Watch = { id };
   watches.set(id, watch);
@@ -57,6 +67,11 @@ export async function watchExtensions<T>(tx: unknown, work: () => Promise<T>): P
     const result = await work();
     if (watch.failure) throw watch.failure;
     return result;
+  } catch (error) {
+    // The extension has tried to commit the reservation by itself.
+    if (watch.hasMovedSql && error instanceof UnfinishedError)
+      throw new ConfigurationError(OWN_TRANSACTION, { cause: error });
+    throw error;
   } finally {
     watches.delete(id);
   }
@@ -66,17 +81,28 @@ function instrument(client: Internals): void {
   if (instrumented.has(client)) return;
   instrumented.add(client);
   const { _request: request, _executeRequest: execute } = client;
-  function markOrigin(this: unknown, operation: Operation): Promise<unknown> {
+  const lastOfBatch = new WeakMap<object, Promise<unknown>>();
+  function markOrigin(this: Transaction, operation: Operation): Promise<unknown> {
+    const lock = operation.transaction?.lock;
+    if (lock && watches.has(transactionIdOf(this))) {
+      lock.then(); // The batch may also have operations of the client, which wait for this one.
+      // Prisma passes the transaction of `tx`. It would reorder operations that begin in the same tick.
+      const runOnTx = () =>
+        this._createPrismaPromise((transaction) => markOrigin.call(this, { ...operation, transaction }));
+      const result = Promise.resolve(lastOfBatch.get(lock)).then(runOnTx);
+      lastOfBatch.set(lock, result);
+      return result;
+    }
     const watch = watches.get(operation.transaction?.id);
     const run = () => request.call(this, operation);
-    return watch ? origin.run({ watch, model: operation.model }, run) : run();
+    if (!watch || this._extensions?.isEmpty?.()) return run();
+    return origin.run({ watch, model: operation.model, sql: sqlOf(operation) }, run);
   }
-  async function checkAndExecute(this: unknown, operation: Operation): Promise<unknown> {
-    const { watch, model } = origin.getStore() ?? {};
-    if (watch && operation.model === model && escapes(watch, operation)) {
-      // The provider has already acted, so an error in `record` would leave the outcome unknown.
-      if (recording.getStore()) warnOnce(OWN_TRANSACTION);
-      else throw (watch.failure ??= new ConfigurationError(OWN_TRANSACTION));
+  async function checkAndExecute(this: Transaction, operation: Operation): Promise<unknown> {
+    const { watch, model, sql } = origin.getStore() ?? {};
+    if (watch && escapes(watch, operation) && operation.model === model && sqlOf(operation) === sql) {
+      watch.hasMovedSql ||= sql !== undefined;
+      if (isWrite(operation, sql)) rejectWrite(watch);
     }
     return execute.call(this, operation);
   }
@@ -85,7 +111,28 @@ function instrument(client: Internals): void {
 }
 
 /** A write outside any transaction is meant to be independent, like one to another model, such as an audit log. */
-function escapes(watch: Watch, { model, action, transaction }: Operation): boolean {
+function escapes(watch: Watch, { transaction }: Operation): boolean {
   const isElsewhere = transaction !== undefined && transaction.id !== watch.id && !watches.has(transaction.id);
-  return isElsewhere && model !== undefined && !READ.test(action) && watches.has(watch.id) && !joinsRequest();
+  return isElsewhere && watches.has(watch.id) && !joinsRequest();
+}
+
+function rejectWrite(watch: Watch): void {
+  // The provider has already acted, so an error in `record` would leave the outcome unknown.
+  if (recording.getStore()) warnOnce(OWN_TRANSACTION);
+  else throw (watch.failure ??= new ConfigurationError(OWN_TRANSACTION));
+}
+
+/** Returns the text of a raw query. The methods named `Unsafe` pass it in an array. */
+function sqlOf({ model, args }: Operation): string | undefined {
+  if (model !== undefined) return undefined;
+  const sql: unknown = Array.isArray(args) ? args[0] : (args as { sql?: unknown } | undefined)?.sql;
+  return typeof sql === 'string' ? sql : undefined;
+}
+
+/** A function counts as a write only in `$executeRaw`, because `$queryRaw` also calls functions that read. */
+function isWrite({ model, action, clientMethod }: Operation, sql = ''): boolean {
+  if (model !== undefined) return !READ.test(action);
+  // The package's own statements use this method, so `once` and `consume` fail anyway if it is moved.
+  if (clientMethod === '$queryRawUnsafe') return false;
+  return accessOf(sql).writes || (action === 'executeRaw' && mayWriteUntagged(sql));
 }
