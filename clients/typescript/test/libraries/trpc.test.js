@@ -11,6 +11,19 @@ import { codeBlock, runCode } from '../support/manual.js';
 
 const pool = newPool();
 
+function routerOfManual(createOrder) {
+  const trpc = initTRPC.create();
+  const variables = { authenticatedProcedure: trpc.procedure, orderWithKey: (input) => input, once, pool, TRPCError };
+  const procedure = runCode(`${codeBlock('tRPC')}return placeOrder;`, { ...variables, createOrder });
+  return procedure.then((placeOrder) => trpc.router({ placeOrder }));
+}
+
+test('a key that is reused for another order gets a final error', async () => {
+  const caller = (await routerOfManual(() => 'placed')).createCaller({ customer: randomUUID() });
+  await caller.placeOrder({ key: 'k', item: 'lamp' });
+  await assert.rejects(caller.placeOrder({ key: 'k', item: 'chair' }), { code: 'UNPROCESSABLE_CONTENT' });
+});
+
 for (const [name, link] of Object.entries({ httpBatchLink, httpBatchStreamLink })) {
   test(`${name}: a retried batch completes the failed mutation, and replays the other`, async () => {
     const customer = randomUUID();
@@ -21,15 +34,7 @@ for (const [name, link] of Object.entries({ httpBatchLink, httpBatchStreamLink }
       await tx.query(insert(customer, `${item} line`));
       return item;
     }
-    const trpc = initTRPC.create();
-    const variables = {
-      authenticatedProcedure: trpc.procedure,
-      orderWithKey: (input) => input,
-      once,
-      pool,
-      createOrder,
-    };
-    const router = trpc.router({ placeOrder: await runCode(`${codeBlock('tRPC')}return placeOrder;`, variables) });
+    const router = await routerOfManual(createOrder);
     const fetch = (url, init) =>
       fetchRequestHandler({ endpoint: '/', req: new Request(url, init), router, createContext: () => ({ customer }) });
     const client = createTRPCClient({ links: [link({ url: 'http://127.0.0.1', fetch })] });
