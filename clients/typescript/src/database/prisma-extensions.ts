@@ -12,6 +12,8 @@ import { accessOf, mayWriteUntagged } from './sql-text/access.js';
 const OWN_TRANSACTION =
   "a Prisma extension runs a callback's write in a separate transaction, so a retry can repeat it; pass a client " +
   "without that extension, and call set_config on the callback's tx (docs/typescript.md#prisma)";
+const BATCH_IN_RECORD =
+  'a Prisma batch in record commits separately, so recovery can repeat its writes; await each query on tx instead';
 const UNSUPPORTED =
   'pg-idempotency cannot check the extensions of this release of Prisma; pass a client without extensions';
 const READ = /^(find|count|aggregate|groupBy)/;
@@ -84,13 +86,19 @@ function instrument(client: Internals): void {
   const lastOfBatch = new WeakMap<object, Promise<unknown>>();
   function markOrigin(this: Transaction, operation: Operation): Promise<unknown> {
     const lock = operation.transaction?.lock;
-    if (lock && watches.has(transactionIdOf(this))) {
+    // With extensions, Prisma itself runs a batch on `tx`.
+    const owner = lock && this._extensions?.isEmpty?.() ? watches.get(transactionIdOf(this)) : undefined;
+    if (owner && recording.getStore()) {
+      // On `tx`, a failure that `record` catches would abort the transaction, and leave the outcome unknown.
+      if (isWrite(operation, sqlOf(operation))) warnOnce(BATCH_IN_RECORD);
+    } else if (lock && owner) {
       lock.then(); // The batch may also have operations of the client, which wait for this one.
       // Prisma passes the transaction of `tx`. It would reorder operations that begin in the same tick.
       const runOnTx = () =>
         this._createPrismaPromise((transaction) => markOrigin.call(this, { ...operation, transaction }));
       const result = Promise.resolve(lastOfBatch.get(lock)).then(runOnTx);
       lastOfBatch.set(lock, result);
+      result.catch((error: Error) => (owner.failure ??= error)); // The batch's earlier writes must not commit.
       return result;
     }
     const watch = watches.get(operation.transaction?.id);
