@@ -34,7 +34,7 @@ for file in "${files[@]}"; do
         if [ "$release" != 0.2.0 ]; then grant operator read; fi
         run -U app -c "SELECT FROM run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 7')"
         warning=''
-        if [ $grantee != nobody ]; then
+        if [ "$grantee" != nobody ]; then
             run -c "GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA idempotency TO $grantee"
             warning="WARNING:  revoked all access to \"idempotency\" from $grantee"
         fi

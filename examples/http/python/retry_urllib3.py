@@ -64,7 +64,8 @@ def buffered(body: Any) -> bytes | None:
 class RetryingPoolManager(PoolManager):
     def urlopen(self, *args: Any, **kwargs: Any) -> BaseHTTPResponse:
         kwargs.setdefault("retries", _RETRY)  # After a redirect, urllib3 2.3 ignores the manager's own setting.
-        return super().urlopen(*args, **kwargs | {"body": buffered(kwargs.get("body"))})
+        kwargs["body"] = buffered(kwargs.get("body"))
+        return super().urlopen(*args, **kwargs)
 
 
 class RetryingAdapter(HTTPAdapter):
