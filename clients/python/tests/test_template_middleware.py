@@ -7,7 +7,7 @@ import pytest
 from asgiref.sync import sync_to_async
 from comparison import compare, events, new_key, rows
 from django.conf import settings
-from django.db import connections, transaction
+from django.db import connection, connections, transaction
 from django.http import HttpResponse
 from django.template import engines
 from django.template.response import TemplateResponse
@@ -129,20 +129,27 @@ def audited(view):
     return django_support.sender(outer)
 
 
-def test_write_of_an_outer_decorator_survives_a_server_error(database, atomic_requests):
+def invalid(request):
+    execute("SET shop.tenant = 'globex'")
+    template = engines["django"].from_string("{{ tenant }}")
+    return TemplateResponse(request, template, {"tenant": current_tenant}, status=422)
+
+
+def current_tenant():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT current_setting('shop.tenant', true)")
+        return cursor.fetchone()[0]
+
+
+def test_client_error_is_rendered_with_the_settings_of_the_view(database):
+    send = django_support.sender(idempotent(scope=lambda _: "ada", mode="transaction")(invalid))
+    assert send(new_key()).content == b"globex"
+
+
+def test_write_of_an_outer_decorator_survives_a_client_error(database):
     database.execute("DELETE FROM entry")
-    assert audited(writing("SELECT 1", 503))(new_key()).status_code == 503
-    assert rows(database) == ["log"]
-
-
-def test_write_of_an_outer_decorator_does_not_store_a_client_error(database):
-    @idempotent(scope=lambda _: "ada", mode="transaction", required=True)
-    def invalid(request):
-        return TemplateResponse(request, engines["django"].from_string("invalid"), status=422)
-
-    database.execute("DELETE FROM entry")
-    assert audited(invalid)(new_key()).status_code == 422
-    assert rows(database) == ["log"]
+    assert audited(writing("SELECT 1", 422))(new_key()).status_code == 422
+    assert sorted(rows(database)) == ["a", "log"]
 
 
 def test_client_error_keeps_the_writes_of_the_view(database):
