@@ -1,17 +1,22 @@
 """A write that bypasses the ORM is kept or reported, like any other."""
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from io import StringIO
+from uuid import uuid4
 
 import psycopg
+import psycopg2
 import pytest
 from adapter_support import only
 from callback_places import Delivery
 from comparison import add, new_key, reason, rows
 from django.db import IntegrityError, connection
-from pg_idempotency import ConfigurationError
+from pg_idempotency import ConfigurationError, aio, consume
 from rules_support import flask_app, send_to
 from sqlalchemy import NullPool, create_engine
+from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import await_only
 from test_core import subject  # noqa: F401
 from test_session_locks import on_raw_cursor
@@ -138,6 +143,73 @@ def test_raw_cursor_cannot_end_the_transaction_of_a_callback(subject, sql):
 def test_raw_cursor_can_commit_in_record(subject):
     Delivery(subject).record(ending("COMMIT"))
     assert subject.count() == 2
+
+
+@pytest.mark.parametrize("subject", ["django"], indirect=True)
+def test_driver_cannot_commit_half_of_a_message(subject):
+    def service(subject):
+        subject.write()
+        connection.connection.commit()
+
+    with pytest.raises(ConfigurationError, match="committed or rolled back"):
+        Delivery(subject).consume(service)
+    assert subject.count() == 0
+
+
+@pytest.mark.parametrize("subject", ["sqlalchemy"], indirect=True)
+def test_write_after_a_rollback_of_the_driver_does_not_commit(subject):
+    def service(subject):
+        raw = subject.connection.connection.driver_connection
+        raw.rollback()
+        raw.execute("SELECT 1")
+        subject.write()
+
+    with pytest.raises(ConfigurationError, match="committed or rolled back"):
+        Delivery(subject).consume(service)
+    assert subject.count() == 0
+
+
+def test_psycopg2_cannot_commit_half_of_a_message(database):
+    def callback(orm):
+        orm.connection.driver_connection.commit()
+
+    message = uuid4().hex
+    with create_engine("postgresql+psycopg2://shop@", poolclass=NullPool).connect() as orm:
+        with pytest.raises(psycopg2.DataError, match="must not commit"):
+            consume(orm, "mail", message, {}, callback)
+        assert consume(orm, "mail", message, {}, lambda _: None)
+
+
+def test_asyncpg_cannot_commit_with_the_text_that_the_orm_uses(database):
+    async def callback(orm):
+        await (await orm.get_raw_connection()).driver_connection.execute("COMMIT;")
+
+    async def deliver(fn):
+        async with create_async_engine("postgresql+asyncpg://shop@", poolclass=NullPool).connect() as orm:
+            return await aio.consume(orm, "mail", message, {}, fn)
+
+    message = uuid4().hex
+    with pytest.raises(ConfigurationError, match="committed or rolled back"):
+        asyncio.run(deliver(callback))
+    assert asyncio.run(deliver(lambda _: asyncio.sleep(0)))
+
+
+def test_next_user_of_a_connection_that_a_callback_has_closed_can_commit(database):
+    def write():
+        with pooled.begin() as other:
+            other.exec_driver_sql("INSERT INTO entry (item) VALUES ('other')")
+
+    def callback(orm):
+        orm.close()
+        with ThreadPoolExecutor() as threads:
+            threads.submit(write)
+
+    database.execute("DELETE FROM entry")
+    pooled = create_engine("postgresql+psycopg://shop@")
+    with pytest.raises(ConfigurationError, match="committed or rolled back"):
+        consume(pooled.connect(), "mail", uuid4().hex, {}, callback)
+    pooled.dispose()
+    assert rows(database) == ["other"]
 
 
 @only(["django", "flask"])

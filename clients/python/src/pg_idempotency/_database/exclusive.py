@@ -42,3 +42,8 @@ def exclusive(connection: object) -> Iterator[None]:
 def depth(connection: object) -> int:
     """Returns the number of nested calls that are running on the connection."""
     return len(_running.get(id(connection), ()))
+
+
+def enclosing_calls() -> int:
+    """Unlike `depth`, it also counts a call that reaches the connection through another object, such as a session."""
+    return len(_enclosing.get())
