@@ -56,8 +56,10 @@ const { watches, origin, instrumented } = sharedState('prisma-extensions', {
 export async function watchExtensions<T>(tx: unknown, work: () => Promise<T>): Promise<T> {
   const id = transactionIdOf(tx);
   const { _originalClient: client, _extensions: extensions } = tx as Transaction;
+  if (id === undefined) return work();
   // An enclosing call is already watching a nested transaction, which has the same ID.
-  if (id === undefined || watches.has(id)) return work();
+  const outer = watches.get(id);
+  if (outer) return inSavepoint(outer, work);
   if (!client?._request || !client._executeRequest) {
     if (extensions?.isEmpty?.()) return work();
     throw new ConfigurationError(UNSUPPORTED);
@@ -79,11 +81,31 @@ export async function watchExtensions<T>(tx: unknown, work: () => Promise<T>): P
   }
 }
 
+/** Forgets a batch's error if it ends a nested call, whose rollback undoes that batch. */
+async function inSavepoint<T>(watch: Watch, work: () => Promise<T>): Promise<T> {
+  const hadFailed = watch.failure !== undefined;
+  try {
+    return await work();
+  } catch (error) {
+    if (!hadFailed && error === watch.failure && !(error instanceof ConfigurationError)) watch.failure = undefined;
+    throw error;
+  }
+}
+
 function instrument(client: Internals): void {
   if (instrumented.has(client)) return;
   instrumented.add(client);
   const { _request: request, _executeRequest: execute } = client;
   const lastOfBatch = new WeakMap<object, Promise<unknown>>();
+  const writingBatches = new WeakMap<object, Watch>();
+  /** Fails the call if the batch writes on `tx`, because a part of it must not commit. */
+  function noteFailure(lock: object, result: Promise<unknown>): Promise<unknown> {
+    result.catch((error: Error) => {
+      const owner = writingBatches.get(lock);
+      if (owner) owner.failure ??= error;
+    });
+    return result;
+  }
   function markOrigin(this: Transaction, operation: Operation): Promise<unknown> {
     const lock = operation.transaction?.lock;
     // With extensions, Prisma itself runs a batch on `tx`.
@@ -98,12 +120,12 @@ function instrument(client: Internals): void {
         this._createPrismaPromise((transaction) => markOrigin.call(this, { ...operation, transaction }));
       const result = Promise.resolve(lastOfBatch.get(lock)).then(runOnTx);
       lastOfBatch.set(lock, result);
-      result.catch((error: Error) => (owner.failure ??= error)); // The batch's earlier writes must not commit.
-      return result;
+      if (operation.model === undefined || !READ.test(operation.action)) writingBatches.set(lock, owner);
+      return noteFailure(lock, result);
     }
     const watch = watches.get(operation.transaction?.id);
     const run = () => request.call(this, operation);
-    if (!watch || this._extensions?.isEmpty?.()) return run();
+    if (!watch || this._extensions?.isEmpty?.()) return lock ? noteFailure(lock, run()) : run();
     return origin.run({ watch, model: operation.model, sql: sqlOf(operation) }, run);
   }
   async function checkAndExecute(this: Transaction, operation: Operation): Promise<unknown> {
