@@ -23,10 +23,19 @@ SCHEDULES = {
     "mixed": 400,
 }
 DIVISORS = {"read_committed": 20, "repeatable_read": 40, "serializable": 40}
+# Without LONG=1, only these run above READ COMMITTED.
+ON_EVERY_LEVEL = "debit_once", "attempts", "mixed"
+
+
+def runs():
+    for workload in SCHEDULES:
+        for level in DIVISORS:
+            is_usual = level == "read_committed" or workload in ON_EVERY_LEVEL
+            yield pytest.param(f"{workload}/{level}", marks=[] if is_usual else [pytest.mark.exhaustive])
 
 
 @pytest.mark.differential
-@pytest.mark.parametrize("name", [f"{workload}/{level}" for workload in SCHEDULES for level in DIVISORS])
+@pytest.mark.parametrize("name", list(runs()))
 def test_differential(sh, start_server, name):
     workload, level = name.split("/")
     # Autovacuum's locks would look like waits, and its statistics would change plans.

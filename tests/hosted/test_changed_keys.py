@@ -5,7 +5,7 @@ import re
 import pytest
 from docs.procedures import query
 
-pytestmark = [pytest.mark.hosted, pytest.mark.oldest_version]
+pytestmark = pytest.mark.hosted
 
 # Each record table's key, and the time column that partitioning would add to it.
 KEYS = {

@@ -67,7 +67,6 @@ def require_version_18(sh):
         pytest.skip("before PostgreSQL 18, a deferred trigger runs as the caller")
 
 
-@pytest.mark.oldest_version
 @pytest.mark.parametrize(
     "policies",
     [

@@ -6,7 +6,7 @@ from harness.shell import names
 
 # These depend on version-specific code in the library.
 ON_OLDEST_VERSION = """attempts_commit_synchronously counters_in_shared_memory crash_under_load hot_standby
-    purge_with_commit_timestamps replay_durability rows_that_move_during_a_wait""".split()
+    purge_with_commit_timestamps replay_durability""".split()
 SCRIPTS = marked(names("life", "*.sh"), oldest_version=ON_OLDEST_VERSION, quick=["crash_under_load"])
 
 

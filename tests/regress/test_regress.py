@@ -9,7 +9,7 @@ from harness.expected_output import REGRESS, SPI_ONLY, on_versions
 def on_spi(tests):
     """Only LONG=1 repeats the folders that have the least to do with table access."""
     for name in tests:
-        is_repeat = bool(re.match("maintenance/(contracts|installation|monitoring|retention)/", name))
+        is_repeat = bool(re.match("maintenance/(contracts|grants|installation|monitoring|retention)/", name))
         yield pytest.param(name, marks=[pytest.mark.exhaustive] * is_repeat)
 
 

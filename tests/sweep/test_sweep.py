@@ -36,7 +36,8 @@ COMMANDS = {
     "rust": '"$AXUM_PROGRAMS/sweep-worker"',
 }
 HEALTHY = [f"healthy/{package}/{topology}" for package in COMMANDS for topology in TOPOLOGIES]
-WITHOUT_STANDBY = [name for name in HEALTHY if "pgpool_primary" in name]
+# The set-ups also run behind PgBouncer, and behind Pgpool-II with a standby.
+REPEATED_TOPOLOGIES = [name for name in HEALTHY if "pgpool_primary" in name or "direct" in name]
 
 
 def prepare(sh, package, edition):
@@ -56,7 +57,7 @@ def test_sweep(sh, web, database, name):
 
 
 @pytest.mark.one_version
-@pytest.mark.parametrize("name", marked(HEALTHY, exhaustive=WITHOUT_STANDBY))
+@pytest.mark.parametrize("name", marked(HEALTHY, exhaustive=REPEATED_TOPOLOGIES))
 def test_healthy(sh, web, database, name):
     _, package, topology, edition = name.split("/")
     if "pgpool" in topology:
