@@ -18,6 +18,10 @@ Pair = tuple[bytes, bytes]
 _STEP_BYTES = 65536
 _STEP_PAIRS = 4096
 _needs_no_escape = re.compile(rb"[A-Za-z0-9_.~/-]{0,4096}").fullmatch
+# What a browser usually sends. It differs from the canonical form only in "+" and "%2F".
+_is_nearly_canonical = re.compile(
+    rb"(?:[A-Za-z0-9_.~/+-]++|%(?:[0189A-F][0-9A-F]|2[0-9A-CF]|3[A-F]|[46]0|5[B-E]|7[B-DF]))*+"
+).fullmatch
 
 
 def canonical_query(data: bytes) -> Iterator[bytes | memoryview]:
@@ -70,12 +74,19 @@ def _escape(data: bytes, encoded: bool) -> bytes:
     """Percent-encodes data in the canonical way, in pieces. If it is already `encoded`, decodes it first."""
     if _needs_no_escape(data):
         return data
+    if len(data) <= _STEP_BYTES:
+        return _escape_piece(data, encoded)
     escaped, start = BytesIO(), 0
     while start < len(data):
         end = start + _STEP_BYTES
         if (percent := data.find(b"%", end - 2, end)) >= 0:  # Keeps %XX in one piece.
             end = percent
-        piece = data[start:end]
-        escaped.write(quote(unquote_to_bytes(piece.replace(b"+", b" ")) if encoded else piece).encode())
+        escaped.write(_escape_piece(data[start:end], encoded))
         start = end
     return escaped.getvalue()
+
+
+def _escape_piece(data: bytes, encoded: bool) -> bytes:
+    if encoded and _is_nearly_canonical(data):
+        return data.replace(b"+", b"%20").replace(b"%2F", b"/")
+    return quote(unquote_to_bytes(data.replace(b"+", b" ")) if encoded else data).encode()
