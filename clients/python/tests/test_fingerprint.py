@@ -4,16 +4,26 @@ import json
 import random
 import subprocess
 import sys
+import tracemalloc
 from hashlib import sha256
 from pathlib import Path
 from urllib.parse import quote, unquote_to_bytes
 
 import pytest
-from pg_idempotency._http.fingerprint import form as _canonical_form
+from fingerprint_documents import checksum
+from pg_idempotency._http.fingerprint import form, json_members, json_small, json_text, password
 from pg_idempotency._http.fingerprint import json as _canonical_json
 from pg_idempotency.http import body_digest
 
 JSON, FORM = "application/json", "application/x-www-form-urlencoded"
+# Printed by fingerprint_documents.py, with clients/python/src of release 0.17.0 on PYTHONPATH.
+CHECKSUMS_OF_0_17_0 = {
+    "random": "0db271c64ed3f6b8273a34d120a9774c",
+    "damaged": "60ecc0faee3f4615fb64ce2e40a87e08",
+    "deep": "a15a0b09a5baab35085890b9ef743f96",
+    "large": "0f37dd0f6d8d3aae1a753ad58eb2f8d6",
+    "forms": "90e01087d165a1e83f6fee16d4e98015",
+}
 
 
 class Number(str):
@@ -42,13 +52,40 @@ def reference(media, body):
         return "bytes:" + sha256(body).hexdigest()
 
 
+def use_steps(monkeypatch, size):
+    """Treats every body as large, so that pieces, runs and parts of strings end at every kind of token."""
+    monkeypatch.setattr(_canonical_json, "_SMALL_BYTES", -1)
+    monkeypatch.setattr(_canonical_json, "_MIN_PIECE_BYTES", 1)
+    monkeypatch.setattr(_canonical_json, "_MAX_PIECE_BYTES", size)
+    monkeypatch.setattr(json_members, "_RUN_BYTES", size)
+    monkeypatch.setattr(json_text, "_FIRST_STEP_BYTES", 6)
+    monkeypatch.setattr(json_text, "_STEP_BYTES", size)
+    monkeypatch.setattr(form, "_STEP_BYTES", size)
+
+
+def record_calls(monkeypatch, owner, name):
+    calls, function = [], getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *arguments: calls.append(arguments) or function(*arguments))
+    return calls
+
+
 @pytest.fixture(params=["default steps", "small steps"])
 def generator(request, monkeypatch):
     if request.param == "small steps":
-        monkeypatch.setattr(_canonical_json, "_SMALL_BYTES", -1)
-        for module, name in [(_canonical_json, "MEMBERS"), (_canonical_json, "BYTES"), (_canonical_form, "BYTES")]:
-            monkeypatch.setattr(module, f"_STEP_{name}", 3)
+        use_steps(monkeypatch, 7)
     return random.Random(request.param)
+
+
+@pytest.mark.parametrize("batch", CHECKSUMS_OF_0_17_0)
+def test_digests_equal_those_of_release_0_17_0(batch):
+    assert checksum(batch) == CHECKSUMS_OF_0_17_0[batch]
+
+
+@pytest.mark.parametrize("size", [23, 1000])
+@pytest.mark.parametrize("batch", ["random", "damaged", "deep"])
+def test_digests_do_not_depend_on_the_size_of_pieces(monkeypatch, batch, size):
+    use_steps(monkeypatch, size)
+    assert checksum(batch) == CHECKSUMS_OF_0_17_0[batch]
 
 
 def test_generated_json(generator):
@@ -96,7 +133,6 @@ def test_limits_of_json():
 
 
 def test_small_documents_agree_with_the_incremental_parser(monkeypatch):
-    """That parser is the one of release 0.5.0, and still hashes the documents above 256 kB."""
     generator = random.Random(64)
     usual = [*"abAB_", "id", "é"]
     unusual = [*" !#[]{}:,~\x7fé\uffff😀", "-0", "u0001", *r"\" \\ \n \u0001 \u005c \u0061 \ud83d \uDE00".split()]
@@ -133,10 +169,57 @@ def test_small_documents_agree_with_the_incremental_parser(monkeypatch):
 
 @pytest.mark.parametrize(("size", "is_incremental"), [(256 * 1024, False), (256 * 1024 + 1, True)])
 def test_only_a_large_document_needs_the_incremental_parser(monkeypatch, size, is_incremental):
-    calls, copy = [], _canonical_json._copy_value
-    monkeypatch.setattr(_canonical_json, "_copy_value", lambda *arguments: calls.append(None) or copy(*arguments))
+    calls = record_calls(monkeypatch, _canonical_json._Parser, "copy_value")
     body = ('[%s{"first name": "Zoë", "größe": 1.50, "a": -0}]' % ('{"a": [{}]}, ' * 300)).encode().ljust(size)
     assert (body_digest(JSON, body), bool(calls)) == (reference(JSON, body), is_incremental)
+
+
+@pytest.mark.parametrize(
+    ("container", "item"),
+    [
+        (b"[%b]", b'{"b": 1.50, "a": ["], \\"", -0]}'),
+        (b"{%b}", b'"k": {"b": 1.50, "a": ["}, {"]}'),
+        (b"[%b]", b'{"id": 1, "child": ' * 50 + b"null" + b"}" * 50),
+    ],
+    ids=["elements", "members", "nested"],
+)
+def test_a_large_document_is_read_in_pieces(monkeypatch, container, item):
+    calls = record_calls(monkeypatch, _canonical_json._Parser, "copy_value")
+    body = b'{"data":' * 20 + container % b", ".join([item] * (300_000 // len(item))) + b"}" * 20
+    assert body_digest(JSON, body) == reference(JSON, body)
+    assert len(calls) < 500
+
+
+def test_levels_do_not_all_search_the_same_bytes(monkeypatch):
+    calls = record_calls(monkeypatch, _canonical_json, "read_piece")
+    body = b"[%b]" % b",".join([b'{"b":' * 190 + b'"%b"' % (b"x" * 40_000) + b',"a":0}' * 190] * 8)
+    assert body_digest(JSON, body) == reference(JSON, body)
+    assert sum(len(data) for data, *_ in calls) < 5 * len(body)
+
+
+def test_a_value_with_a_space_is_not_taken_for_an_unusual_name():
+    assert not json_small.outline_of(b'{"name": "desk lamp", "count": 2}').has_unusual_name
+
+
+@pytest.mark.parametrize("character", "xж😀\x7f")
+@pytest.mark.parametrize("length", [200, 1_000_000], ids=["members", "string"])
+def test_memory_stays_within_three_times_the_body(character, length):
+    text = (character * (length // len(character.encode()))).encode()
+    body = b'{"z":0,"a":{%b}}' % b",".join(b'"%d":"%b"' % (n * 7919 % 5003, text) for n in range(1_000_000 // length))
+    tracemalloc.start()
+    try:
+        assert body_digest(JSON, body).startswith("json:")
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 3 * len(body)
+
+
+@pytest.mark.parametrize(("name", "needs_secret"), [(b"PassPhrase", True), (b"has_passphrase", False)])
+def test_password_across_the_steps_of_the_search(name, needs_secret):
+    for offset in range(password._STEP_BYTES - 20, password._STEP_BYTES + 1):
+        body = b" " * offset + b'{"%b": "tulip7"}' % name
+        assert isinstance(body_digest(JSON, body), password.WithPassword) == needs_secret, offset
 
 
 def test_generated_forms(generator):

@@ -1,6 +1,7 @@
 """The canonical form of a small JSON document, computed by the C code of the json module.
 
-This is only a fast path: it avoids running Python code for each token. The parser in json.py gives the same result.
+This avoids running Python code for each token. The parser in json.py gives the same result, and uses these functions
+for the pieces of a large document.
 """
 
 import json
@@ -9,6 +10,9 @@ from array import array
 from functools import cache
 from itertools import accumulate
 from json.encoder import encode_basestring_ascii
+from typing import NamedTuple
+
+from .json_text import to_utf8
 
 # A number passes through the json module as a string between these sentinels, so that it stays as it was written.
 _SENTINEL, _as_written = b"\\u0001", "\1{}\1\1".format
@@ -16,7 +20,15 @@ _NEGATIVE_ZERO = re.compile(rb"-0(?![^\s,\]}])")
 # Names that consist of these characters sort the same with and without their quotes and escapes.
 _PLAIN = bytes(set(range(ord("#"), ord("~") + 1)) - set(b"\\[]{}:,")) + b"\t\n\r"
 _DEPTH_STEPS = bytes.maketrans(b"[{]}", b"\1\1\xff\xff")
-_ENCODERS = [json.JSONEncoder(sort_keys=sort, separators=(",", ":"), check_circular=False) for sort in (True, False)]
+
+
+class Outline(NamedTuple):
+    structure: bytes
+    """The brackets, colons and commas, and a quote for each of `strings`. {"a": [1], "b c": 2} has {:[],":}."""
+    strings: list[bytes]
+    """The bytes outside `_PLAIN` of each string that has any."""
+    has_unusual_name: bool
+    """Whether sort_keys could put a name in the wrong order, so that the decoder must sort instead."""
 
 
 def canonical_small(document: bytes, max_depth: int) -> bytes:
@@ -24,32 +36,58 @@ def canonical_small(document: bytes, max_depth: int) -> bytes:
 
     Raises ValueError if the document is invalid, or if only the incremental parser can decide.
     """
-    structure = _structure(document)
-    if (b"\\" in document and _SENTINEL in document) or _may_exceed(structure, max_depth):
-        raise ValueError("the document contains the sentinel, or may be nested too deeply")
-    # sort_keys could put a name with characters outside _PLAIN in the wrong order, so the decoder sorts instead.
-    has_unusual_name = b'":' in structure
-    value = _decoder(has_unusual_name, bool(_NEGATIVE_ZERO.search(document))).decode(document.decode())
-    text = _ENCODERS[has_unusual_name].encode(value).encode()
-    # Turns the strings between sentinels back into numbers.
-    return text.replace(b'"' + _SENTINEL, b"").replace(_SENTINEL * 2 + b'"', b"") if b"\\" in text else text
+    outline = outline_of(document)
+    if len(outline.structure) >= max_depth and max(depths(outline.structure)) >= max_depth:
+        raise ValueError("the document may be nested too deeply")
+    return encode(decoder_for(document, outline).decode(document.decode()), outline.has_unusual_name, True)
 
 
-def _structure(document: bytes) -> bytes:
-    """Reduces a valid document to its brackets and colons, and a quote for each string with a byte outside `_PLAIN`.
-
-    For example, {"a": [1], "b c": 2} becomes {:[]":}.
-    """
-    if b"\\" in document:
-        document = document.replace(b"\\\\", b" ").replace(b'\\"', b" ")
-    pieces = document.translate(None, _PLAIN).replace(b'""', b"").split(b'"')
-    return b'"'.join(pieces[::2]).translate(None, b" ,")
+def outline_of(data: bytes) -> Outline:
+    """Outlines valid JSON, which may be cut off anywhere."""
+    if b"\\" in data:
+        data = data.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
+    pieces = data.translate(None, _PLAIN).replace(b'""', b"").split(b'"')
+    structure = b'"'.join(pieces[::2]).translate(None, b" ")
+    return Outline(structure, pieces[1::2], b'":' in structure)
 
 
-def _may_exceed(structure: bytes, max_depth: int) -> bool:
-    """Whether the nesting may exceed `max_depth`. The depth is a running sum of +1 and -1 for the brackets."""
-    steps = structure.translate(_DEPTH_STEPS, b'":').replace(b"\1\xff", b"")  # Dropping the innermost level saves time.
-    return len(steps) >= max_depth and max(accumulate(array("b", steps))) >= max_depth
+def depths(structure: bytes) -> set[int]:
+    """Returns the values of a running sum of +1 and -1 for the brackets. Omitting the innermost level saves time."""
+    steps = structure.translate(_DEPTH_STEPS, b'":,').replace(b"\1\xff", b"")
+    return set(accumulate(array("b", steps), initial=0))
+
+
+def decoder_for(data: bytes, outline: Outline) -> json.JSONDecoder:
+    if b"\\" in data and _SENTINEL in data:
+        raise ValueError("the document contains the sentinel")
+    return _decoder(outline.has_unusual_name, bool(_NEGATIVE_ZERO.search(data)))
+
+
+def encode(value: object, is_sorted: bool, ensure_ascii: bool) -> bytes:
+    return _restore_numbers(to_utf8(_encoder(is_sorted, ensure_ascii).encode(value)))
+
+
+def encode_lines(values: list[object], is_sorted: bool, ensure_ascii: bool) -> bytes:
+    """Encodes each value as a line."""
+    # A lone sentinel follows each value.
+    separated: list[object] = ["\1"] * (2 * len(values))
+    separated[::2] = values
+    text = to_utf8(_encoder(is_sorted, ensure_ascii).encode(separated)[1:-1] + ",")
+    return _restore_numbers(text.replace(b',"%b",' % _SENTINEL, b"\n"))
+
+
+def _restore_numbers(text: bytes) -> bytes:
+    """Turns the strings between sentinels back into numbers."""
+    if b"\\" in text and len(opened := text.replace(b'"' + _SENTINEL, b"")) < len(text):
+        return opened.replace(_SENTINEL * 2 + b'"', b"")
+    return text
+
+
+@cache
+def _encoder(is_sorted: bool, ensure_ascii: bool) -> json.JSONEncoder:
+    return json.JSONEncoder(
+        sort_keys=not is_sorted, ensure_ascii=ensure_ascii, separators=(",", ":"), check_circular=False
+    )
 
 
 @cache
