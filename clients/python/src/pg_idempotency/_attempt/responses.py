@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from io import BytesIO
 
 from .._http.encoding import DESCRIBE_ENCODED_BODY, acceptable
 from .._http.status import WITHOUT_BODY
@@ -18,14 +19,14 @@ class Capture:
     def __init__(self, status: int, headers: Headers, limit: int) -> None:
         self.status, self._headers, self._limit = status, list(headers), limit
         self.length = declared_length(status, self._headers)
-        self._body, self._size = bytearray(), 0
+        self._body, self._size = BytesIO(), 0
 
     def add(self, chunk: bytes) -> None:
         self._size += len(chunk)
         if self.is_oversized:
-            self._body.clear()
+            self._body = BytesIO()
         elif self.status not in WITHOUT_BODY:
-            self._body += chunk
+            self._body.write(chunk)
 
     @property
     def is_oversized(self) -> bool:
@@ -39,7 +40,7 @@ class Capture:
     def response(self) -> Response:
         # CORS headers depend on the request's origin, and the middleware may set none for a retry.
         headers = [(name, value) for name, value in self._headers if not name.lower().startswith("access-control-")]
-        return Response(self.status, headers, bytes(self._body))
+        return Response(self.status, headers, self._body.getvalue())
 
 
 def without_added(headers: Headers, original: Iterable[str]) -> Iterator[tuple[str, str]]:

@@ -1,6 +1,7 @@
 """A complete HTTP response, and its stored form."""
 
 import base64
+import binascii
 import json
 import re
 from collections.abc import Sequence
@@ -76,12 +77,13 @@ class Response(NamedTuple):
         """
         with suppress(TypeError, ValueError):
             match stored:
-                case {"version": 1, "headers": [*lines], "body": body} if all(map(_HEADER.fullmatch, lines)):
+                case {"version": 1, "headers": [*lines], "body": str(body)} if all(map(_HEADER.fullmatch, lines)):
                     # Existing records can contain headers that are no longer stored.
                     headers = _storable([line.partition(": ")[::2] for line in lines])
                     headers.append(("idempotent-replayed", "true"))
                     # PostgreSQL's encode() breaks lines.
-                    return Response(status, headers, base64.b64decode(re.sub("[\r\n]", "", body), validate=True))
+                    joined = body.replace("\r", "").replace("\n", "")
+                    return Response(status, headers, binascii.a2b_base64(joined, strict_mode=True))
         members = set(stored) if isinstance(stored, dict) else set()
         is_damaged = len(members & {"version", "headers", "body"}) > 1
         # A contract that does not keep the whole response leaves only its digest, or nothing.
