@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from functools import partial
 from typing import Any
 
-from .._support.blocking import resolved
+from .._support.blocking import resolved, socket_selector
 from .._support.private_names import free_geventpool_slot
 from ..errors import IdempotencyError, UnavailableError, is_driver_error, is_lost, sqlstate
 from .drivers import AsyncDriver, AsyncSqlAlchemy, Django, Driver, SqlAlchemy, is_instance
@@ -58,7 +58,7 @@ class Reconnector:
             return False
         if (raw := self._database.connection.connection) is None or raw.closed:
             return True
-        with selectors.DefaultSelector() as selector:
+        with socket_selector() as selector:
             selector.register(raw.fileno(), selectors.EVENT_READ)
             return bool(selector.select(0))
 

@@ -1,6 +1,7 @@
 """Lets logic that is written once, as coroutines, use a synchronous connection. Such a coroutine never suspends."""
 
 import asyncio
+import selectors
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar, cast
 
@@ -24,6 +25,15 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 async def resolved(result: Any) -> Any:
     """Awaits the result of an asynchronous driver, and returns that of a synchronous driver unchanged."""
     return await result if isinstance(result, Awaitable) else result
+
+
+def socket_selector() -> selectors.BaseSelector:
+    """Returns a selector for one socket. A wait takes five system calls with epoll, and one with poll.
+
+    Any other default stays, because it may be that of gevent or eventlet.
+    """
+    is_epoll = selectors.DefaultSelector is getattr(selectors, "EpollSelector", None)
+    return selectors.PollSelector() if is_epoll else selectors.DefaultSelector()
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:

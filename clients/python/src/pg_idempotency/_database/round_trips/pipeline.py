@@ -12,6 +12,7 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from ..._support.blocking import socket_selector
 from ...errors import sqlstate
 from ..statements import IDLE, Row
 
@@ -66,7 +67,7 @@ class Batch:
 
     def run(self) -> Row | None:
         """Returns the first row of the first query that has one, or raises psycopg's exception for the first error."""
-        with self.connection.lock, selectors.DefaultSelector() as selector, self._exchange() as steps:
+        with self.connection.lock, socket_selector() as selector, self._exchange() as steps:
             socket = self.connection.fileno()
             try:
                 for is_writing in steps:
