@@ -2,24 +2,30 @@
 
 The event do_execute replaces only the driver's execute(), so SQLAlchemy still logs each statement, reports it to other
 listeners and handles its errors. COMMIT keeps its own round trip, because a "commit" listener may still prevent it.
+
+The session's first SAVEPOINT and its RELEASE often need not be sent. No event can cancel them before SQLAlchemy has
+compiled them and created a cursor, so this module wraps the two methods of the dialect that execute them.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from sqlalchemy import Connection, Engine, event, text
-from sqlalchemy.sql.expression import ReleaseSavepointClause, SavepointClause
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.engine.default import DefaultDialect
 
 from .._core.guard.rules import Guard
+from .._core.guard.sqlalchemy import note_unsent
 from .._database.drivers import SqlAlchemy
 from .._database.round_trips import pipeline
 from .._database.statements import IDLE, IN_TRANSACTION, Call, Row
+from .._support.patches import patch
 
 # SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
 _NAME = "sa_savepoint_1"
 _SAVEPOINT = f"SAVEPOINT {_NAME}"
 _RELEASE = f"RELEASE {_SAVEPOINT}"
-_CACHEABLE = {SavepointClause: text(_SAVEPOINT), ReleaseSavepointClause: text(_RELEASE)}
 _requests: dict[Connection, "RequestConnection"] = {}
 
 
@@ -59,23 +65,21 @@ class RequestConnection(SqlAlchemy):
             with suppress(Exception):  # SQLAlchemy's own rollback follows, and discards a lost connection.
                 self._run_pipeline(("ROLLBACK", ()))
 
-    def intercept(self, sql: str, values: Any) -> bool:
-        """Intercepts a statement, and returns True if the driver need not execute it.
-
-        It sends the reservation in a pipeline with the session's first SAVEPOINT. It then skips that SAVEPOINT when the
-        session asks for it, and also its RELEASE where that is safe.
-        """
+    def can_skip(self, sql: str) -> bool:
+        """Whether the session's first SAVEPOINT, or its RELEASE, need not be sent."""
         has_savepoint, self._has_savepoint = self._has_savepoint, False
         if sql == _SAVEPOINT:
             return has_savepoint
-        if sql == _RELEASE:
-            # The first savepoint can stay open until COMMIT. Later ones are released, because each holds a lock.
-            guard = self.guard
-            is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
-            # If the handler has made the savepoint read-only, the response can be stored only after RELEASE. A function
-            # can do that unnoticed, so RELEASE is skipped only after a write, which proves the opposite.
-            return self.is_private and is_intact and guard.last_non_read_was_write and not guard.may_be_read_only
-        call = self._reserve_call
+        # The first savepoint can stay open until COMMIT. Later ones are released, because each holds a lock.
+        guard = self.guard
+        is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
+        # If the handler has made the savepoint read-only, the response can be stored only after RELEASE. A function
+        # can do that unnoticed, so RELEASE is skipped only after a write, which proves the opposite.
+        return self.is_private and is_intact and guard.last_non_read_was_write and not guard.may_be_read_only
+
+    def intercept(self, sql: str, values: Any) -> bool:
+        """Sends the reservation in a pipeline with the session's first SAVEPOINT. Returns False if it has not."""
+        call, self._has_savepoint = self._reserve_call, False
         # No pipeline if a listener has changed the statement, or if it would skip another do_execute listener.
         if not call or (sql, values) != call.render("%s") or len(self.connection.dialect.dispatch.do_execute) > 1:
             return False
@@ -95,15 +99,17 @@ class RequestConnection(SqlAlchemy):
         return batch.run()
 
 
-@event.listens_for(Engine, "before_execute", retval=True)
-def _avoid_compiling(connection: Connection, clause: Any, many: object, values: object, _options: object) -> object:
-    """Replaces the first SAVEPOINT and its RELEASE with equivalent text clauses, which SQLAlchemy caches.
+def _send_or_skip(sql: str, execute: Callable[..., None], dialect: object, connection: Connection, name: str) -> None:
+    if name != _NAME or not (request := _requests.get(connection)):
+        execute(dialect, connection, name)
+    elif request.can_skip(sql):
+        note_unsent(connection, sql)
+    else:
+        connection.exec_driver_sql(sql)  # SQLAlchemy would compile its own statement each time.
 
-    SQLAlchemy does not cache its savepoint statements, and compiling them takes a twentieth of a request's time.
-    """
-    if type(clause) in _CACHEABLE and connection in _requests and clause.ident == _NAME:
-        clause = _CACHEABLE[type(clause)]
-    return clause, many, values
+
+patch(DefaultDialect, "do_savepoint", partial(_send_or_skip, _SAVEPOINT))
+patch(DefaultDialect, "do_release_savepoint", partial(_send_or_skip, _RELEASE))
 
 
 @event.listens_for(Engine, "do_execute")
