@@ -17,14 +17,16 @@ class _Savepoint:
 
 
 class DiscardedBlocks:
-    def __init__(self, connection: Any, may_write: Callable[[Collection[str]], bool]) -> None:
-        self._connection, self._may_write = connection, may_write
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
         self._savepoints: dict[str, _Savepoint] = {}
         self._calls: list[str] = []
         """The functions that the open savepoints have called, and "" for a write without a row count."""
         self.asks_for_rollback = False
 
-    def loses_writes(self, statement: Statement, *, is_of_orm: bool, undoes_rows: bool) -> bool:
+    def loses_writes(
+        self, statement: Statement, may_write: Callable[[Collection[str]], bool], *, is_of_orm: bool, undoes_rows: bool
+    ) -> bool:
         """Call this after each statement. Returns True if it has discarded writes that the callback expects to stay."""
         kind, name = statement.kind, statement.savepoint
         for each in self._connection.savepoint_ids:  # atomic() lists its savepoint here, and savepoint() does not.
@@ -41,7 +43,7 @@ class DiscardedBlocks:
             del self._calls[savepoint.earlier_calls :]
             is_intended, self.asks_for_rollback = self.asks_for_rollback, False
             if savepoint.is_of_block and not is_intended and sys.exception() is savepoint.handled:
-                return undoes_rows or self._may_write(calls)
+                return undoes_rows or may_write(calls)
         elif self._savepoints and (kind is Kind.CALL or (kind is Kind.WRITE and not is_of_orm)):
             self._calls += statement.functions or {""}
         return False

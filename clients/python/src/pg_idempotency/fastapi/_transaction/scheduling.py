@@ -83,6 +83,13 @@ class Schedule:
         self.late_tasks: LateTasks | None = None
         self._threads: anyio.CapacityLimiter | None = None
 
+    def forget_request(self) -> None:
+        """Breaks a reference cycle, which would keep the request's and the response's body until a garbage collection.
+
+        The ASGI scope leads to a copy of the context, and so to this object. `route_name` needs only the route.
+        """
+        self.scope = {"route": self.scope.get("route")}
+
     def check_committing_thread(self) -> None:
         """Warns if the handler has committed in a thread that is neither the event loop's nor AnyIO's.
 
