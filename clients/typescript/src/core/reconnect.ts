@@ -1,9 +1,7 @@
 // Retries the statements that end an attempt, so that a known outcome outlasts a restart or a switchover.
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Query } from '../database/connection.js';
 import { type Database, isInOpenTransaction, toDriver } from '../database/driver.js';
-import { isBrokenClient, isConflict, isOutage, isPoolTimeout, isQueryTimeout, isReadOnly } from '../database/outage.js';
-import { isConnectionError } from '../database/server-errors.js';
+import { isBrokenClient, isConflict, isOutage, isPoolTimeout, isReadOnly } from '../database/outage.js';
 import { within } from '../support/timers.js';
 import type { KnownOutcome, Worker } from './worker.js';
 
@@ -36,27 +34,6 @@ export async function retry<T>(
 /** Yields pauses until the time `end`. They grow slowly, because each dead connection in a pool costs one try. */
 export function* backoff(end: number, maxMs: number): Generator<number> {
   for (let ms = 10, left; (left = end - performance.now()) > 0; ms *= 1.2) yield Math.min(ms, maxMs, left);
-}
-
-/** Throws if the transaction's connection is dead or read-only. SHOW takes no snapshot, so `record` can set its level. */
-export async function requireWritable(query: Query): Promise<void> {
-  const isOn = async (text: string) => Object.values((await query(text, []))[0] ?? {}).includes('on');
-  const isLost = (error: unknown) => isConnectionError(error) || isOutage(error) || isQueryTimeout(error);
-  // A driver object may reject a result without rows, so the error of SET counts only if SHOW fails too.
-  let setError: unknown;
-  // Pgpool-II counts SET as a write. Otherwise, it would take a snapshot for SHOW, and could send it to a standby.
-  await query("SET LOCAL pg_idempotency.probe = 'on'", []).catch((error: unknown) => {
-    if (isLost(error)) throw error;
-    setError = error;
-  });
-  const seemsReadOnly = await isOn('SHOW transaction_read_only').catch((error: unknown) => {
-    throw isLost(error) ? error : (setError ?? error);
-  });
-  if (!seemsReadOnly) return;
-  // If disable_load_balance_on_write is changed, only FOR UPDATE is sure to reach the primary. If that query fails, as
-  // it does on a standby at SERIALIZABLE, the result of SHOW stands.
-  if (!(await isOn("SELECT pg_catalog.current_setting('transaction_read_only') FOR UPDATE").catch(() => true))) return;
-  throw Object.assign(new Error('the database is read-only'), { code: '25006' });
 }
 
 /** The retries of one call of `attempt`. Unlike a route, it keeps its caller waiting, and may use any library's pool. */

@@ -32,9 +32,8 @@ test('a lease is renewed while a burst of replays waits for the database', async
 test('attempt() renews its lease while a burst of other calls waits for the database', async () => {
   const [database, provider] = [gate(), gate()];
   let isBurst = false;
-  const pool = intercepting((statement, send) =>
-    isBurst && (statement.text ?? statement).includes('begin_attempt') ? database.then(send) : send(),
-  );
+  // The text of a batch is that of its BEGIN, so each claim waits at its COMMIT. A renewal has COMMIT in its batch.
+  const pool = intercepting((statement, send) => (isBurst && statement === 'COMMIT' ? database.then(send) : send()));
   const running = newScope({ operation: 'book:v1' });
   const book = (key, fn) => attempt(pool, running.scope, 'book:v1', key, {}, fn, { leaseMs: 300 });
   const calls = [book('k', () => provider)];

@@ -20,7 +20,7 @@ const CALLS = {
   'attempt mode': [request('attempt'), ['begin_attempt']],
   once: [(pool, scope) => once(pool, scope, 'work:v1', 'k', {}, () => 1), ['BEGIN reserve_request', 'COMMIT']],
   consume: [(pool, scope) => consume(pool, scope, 'm', {}, () => {}), ['BEGIN accept_message', 'COMMIT']],
-  attempt: [(pool, scope) => attempt(pool, scope, 'book:v1', 'k', {}, () => 1), ['BEGIN', 'begin_attempt', 'COMMIT']],
+  attempt: [(pool, scope) => attempt(pool, scope, 'book:v1', 'k', {}, () => 1), ['BEGIN begin_attempt', 'COMMIT']],
 };
 
 describe('a replay that has written WAL', { skip: process.env.EDITION === 'extension' }, () => {
