@@ -1,7 +1,12 @@
+const MAX_GROWTH = 16;
+
 /** Collects chunks in one buffer. A list would need about 100 bytes per chunk, and a chunk can be a single byte. */
 export class Bytes {
   length = 0;
   private buffer?: Buffer;
+
+  /** `expected` is the declared length. Knowing it avoids most of the outgrown buffers, which are freed only later. */
+  constructor(private readonly expected = 0) {}
 
   append(chunk: Buffer): void {
     const length = this.length + chunk.length;
@@ -9,7 +14,9 @@ export class Bytes {
       this.buffer = chunk;
     } else {
       if (length > this.buffer.length) {
-        const larger = Buffer.allocUnsafe(Math.max(length, 2 * this.buffer.length));
+        // A client must not reserve much more memory than it has sent.
+        const isNear = length <= this.expected && this.expected <= MAX_GROWTH * length;
+        const larger = Buffer.allocUnsafe(isNear ? this.expected : Math.max(length, 2 * this.buffer.length));
         this.buffer.copy(larger, 0, 0, this.length);
         this.buffer = larger;
       }

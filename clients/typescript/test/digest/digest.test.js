@@ -14,6 +14,8 @@ const MULTIPART = 'multipart/form-data; boundary=b';
 
 async function compute(type, body, url = '/', cut = below(body.length + 1)) {
   const headers = { 'content-type': type, 'idempotency-key': 'k' };
+  // The buffer is sized by this header, which a platform may have left unchanged after decoding the body.
+  if (body.length) headers['content-length'] = String(pick([0, body.length, below(2 * body.length)]));
   const request = Object.assign(Readable.from([body.subarray(0, cut), body.subarray(cut)]), { headers, url });
   observeBody(request);
   await finished(request.resume());

@@ -84,7 +84,7 @@ export function* formDigest(body: Buffer): Steps<string> {
     }
   }
 
-  const order = yield* sort(starts.subarray(0, count), (a, b) => {
+  const order = yield* sort(starts, new Uint32Array(count), count, (a, b) => {
     let offset = 0;
     while (pairs[a + offset] === pairs[b + offset] && pairs[a + offset] !== EQUALS) offset++;
     const [left, right] = [pairs[a + offset], pairs[b + offset]];

@@ -5,7 +5,10 @@ import { STEP } from './steps.js';
 export const [QUOTE, BACKSLASH] = Buffer.from('"\\');
 const [MINUS, PLUS, DOT, ZERO, NINE, LOWER_E, UPPER_E, LOWER_U] = Buffer.from('-+.09eEu');
 const HEX_DIGITS = Buffer.from('0123456789abcdef');
-const LITERALS = ['true', 'false', 'null'].map((literal) => Buffer.from(literal));
+/** The literals, by their first byte. */
+const LITERALS = Array.from({ length: 256 }, (_, byte) =>
+  ['true', 'false', 'null'].map((literal) => Buffer.from(literal)).find(([first]) => first === byte),
+);
 
 /** From the letter of a short escape to its character, and back. */
 const UNESCAPED = new Uint8Array(256);
@@ -16,6 +19,10 @@ for (const [letter, character] of ['""', '\\\\', 'b\b', 'f\f', 'n\n', 'r\r', 't\
   UNESCAPED[letter] = character;
   if (character !== 0x2f) ESCAPED[character] = letter; // A slash is written without an escape.
 }
+
+/** 1 for the bytes of a string that are their own canonical form. */
+const IS_PLAIN = Uint8Array.from({ length: 256 }, (_, byte) => +(byte >= 0x20 && byte < 0x7f && !ESCAPED[byte]));
+const IS_DIGIT = new Uint8Array(256).fill(1, ZERO, NINE + 1);
 
 export class JsonTokens {
   /** The positions in the input and in the output. */
@@ -49,7 +56,7 @@ export class JsonTokens {
   copyString(): 'finished' | 'unfinished' | 'invalid' {
     const { input } = this;
     const pause = Math.min(this.position + STEP, input.length);
-    while (this.position < pause) {
+    while (this.copyRun(IS_PLAIN, pause)) {
       const byte = input[this.position++];
       if (byte === QUOTE) {
         this.output[this.length++] = QUOTE;
@@ -71,10 +78,10 @@ export class JsonTokens {
 
   /** Copies a number exactly as it is written, or a literal. Returns false if there is neither. */
   copyScalar(): boolean {
-    const first = this.input[this.position];
-    if (first > NINE) {
-      const literal = LITERALS.find((candidate) => candidate[0] === first);
-      return literal?.every((byte) => this.copyIf(byte)) ?? false;
+    const literal = LITERALS[this.input[this.position]];
+    if (literal) {
+      for (let index = 0; index < literal.length; index++) if (!this.copyIf(literal[index])) return false;
+      return true;
     }
     this.copyIf(MINUS);
     if (!this.copyIf(ZERO) && !this.copyDigits()) return false;
@@ -84,23 +91,27 @@ export class JsonTokens {
     return this.copyDigits();
   }
 
+  /** Copies the bytes that the table has, and returns whether another byte precedes `end`. */
+  private copyRun(table: Uint8Array, end: number): boolean {
+    const { input, output } = this;
+    let { position, length } = this;
+    while (position < end && table[input[position]]) output[length++] = input[position++];
+    this.position = position;
+    this.length = length;
+    return position < end;
+  }
+
   private copyIf(byte: number): boolean {
     if (this.input[this.position] !== byte) return false;
     this.copyByte();
     return true;
   }
 
-  /** Copies a run of digits, and returns whether there were any. Buffer.copy is used only for a long run. */
+  /** Copies a run of digits, and returns whether there were any. */
   private copyDigits(): boolean {
-    const { input, position: start } = this;
-    let end = start;
-    while (end < input.length && input[end] >= ZERO && input[end] <= NINE) end++;
-    if (end - start > 64) {
-      this.length += input.copy(this.output, this.length, start, end);
-      this.position = end;
-    }
-    while (this.position < end) this.copyByte();
-    return end > start;
+    const start = this.position;
+    this.copyRun(IS_DIGIT, this.input.length);
+    return this.position > start;
   }
 
   /** Reads the escape after a backslash. Returns its UTF-16 code unit, or a negative number if it is invalid. */
@@ -124,7 +135,7 @@ export class JsonTokens {
   private writeUnit(unit: number): void {
     const { output } = this;
     const letter = unit < 0x80 ? ESCAPED[unit] : 0;
-    if (!letter && unit >= 0x20 && unit < 0x7f) {
+    if (unit < 0x80 && IS_PLAIN[unit]) {
       output[this.length++] = unit;
       return;
     }

@@ -27,6 +27,11 @@ export function* jsonDigest(body: Buffer): Steps<string | undefined> {
 /** Upper bounds: strings can contain the counted characters too. */
 type Sizes = Record<'text' | 'colons' | 'braces' | 'brackets', number>;
 
+const IS_MEASURED = Uint8Array.from(
+  { length: 256 },
+  (_, byte) => +([COLON, OPEN_OBJECT, OPEN_ARRAY, 0x7f].includes(byte) || byte >= 0xc0),
+);
+
 /**
  * Adds a range of the body to the sizes of the buffers. A character after "~" becomes one or two escapes of 6 bytes. So
  * DEL (0x7f) grows by 5, a character of four bytes (first byte from 0xf0) by 8, and any other by at most 4.
@@ -34,6 +39,7 @@ type Sizes = Record<'text' | 'colons' | 'braces' | 'brackets', number>;
 function measure(body: Buffer, start: number, end: number, sizes: Sizes): void {
   for (let index = start; index < end; index++) {
     const byte = body[index];
+    if (!IS_MEASURED[byte]) continue;
     if (byte === COLON) sizes.colons++;
     else if (byte === OPEN_OBJECT) sizes.braces++;
     else if (byte === OPEN_ARRAY) sizes.brackets++;
@@ -57,6 +63,9 @@ class Document {
   private readonly closers: Buffer;
   /** For each open object within the depth limit, the index of its first member. */
   private readonly firstMembers: number[] = [];
+  /** The arrays for sorting, which all objects share. Allocating them would cost more than sorting a small object. */
+  private indexes = new Uint32Array(0);
+  private spare = this.indexes;
 
   constructor(body: Buffer, { text, colons, braces, brackets }: Sizes) {
     // A member takes at least four bytes, as in ,"": without its value.
@@ -154,14 +163,15 @@ class Document {
     const closing = this.startSegment(this.tokens.length);
     this.memberCount = first;
     if (end - first === 1) return;
-    const indexes = new Uint32Array(end - first);
-    for (let index = first; index < end; index++) indexes[index - first] = index;
-    const order = yield* sort(indexes, this.compareNames);
+    const count = end - first;
+    if (count > this.indexes.length) [this.indexes, this.spare] = [new Uint32Array(count), new Uint32Array(count)];
+    for (let index = 0; index < count; index++) this.indexes[index] = first + index;
+    const order = yield* sort(this.indexes, this.spare, count, this.compareNames);
     let previous = members[first] - 1;
     let separator = OPEN_OBJECT;
-    for (let index = 0, work = 0; index < order.length; index++) {
+    for (let index = 0, work = 0; index < count; index++) {
       const member = order[index];
-      const difference = index + 1 < order.length ? this.compareNames(order[index + 1], member) : 1;
+      const difference = index + 1 < count ? this.compareNames(order[index + 1], member) : 1;
       if (difference > 0) {
         links[previous] = members[member];
         text[starts[members[member]]] = separator;

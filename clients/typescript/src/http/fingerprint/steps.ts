@@ -23,12 +23,13 @@ export async function complete<T>(steps: Steps<T>): Promise<T> {
 /** Returns the number of bytes compared, at least 1: positive if `a` sorts after `b`, and otherwise negative. */
 export type Compare = (a: number, b: number) => number;
 
-/** A stable merge sort. The built-in sorts cannot be interrupted. Returns `items` or a new array. */
-export function* sort(items: Uint32Array, compare: Compare): Steps<Uint32Array> {
-  const { length } = items;
-  if (length < 2) return items;
+/**
+ * A stable merge sort of the first `length` items. The built-in sorts cannot be interrupted. Returns the array that has
+ * the result, `items` or `spare`.
+ */
+export function* sort(items: Uint32Array, spare: Uint32Array, length: number, compare: Compare): Steps<Uint32Array> {
   let source = items;
-  let target: Uint32Array = new Uint32Array(length);
+  let target = spare;
   let work = 0;
   for (let width = 1; width < length; width *= 2) {
     for (let start = 0; start < length; start += 2 * width) {
@@ -43,7 +44,9 @@ export function* sort(items: Uint32Array, compare: Compare): Steps<Uint32Array> 
         }
       }
     }
-    [source, target] = [target, source];
+    const sorted = target;
+    target = source;
+    source = sorted;
   }
   return source;
 }
@@ -68,8 +71,9 @@ export class RangeHash {
     }
     const stop = Math.min(end, start + buffer.length - this.length);
     // Buffer.copy has a fixed cost, so it is used only for a long range.
-    if (stop - start > 64) this.length += bytes.copy(buffer, this.length, start, stop);
-    else for (let index = start; index < stop; index++) buffer[this.length++] = bytes[index];
+    if (stop - start > 64) bytes.copy(buffer, this.length, start, stop);
+    else for (let from = start, to = this.length; from < stop;) buffer[to++] = bytes[from++];
+    this.length += stop - start;
     return stop;
   }
 
