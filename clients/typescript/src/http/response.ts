@@ -41,9 +41,13 @@ export function toList(headers: object | null | undefined): HeaderList {
       ? (list as unknown[][])
       : list.flatMap((name, index) => (index % 2 ? [] : [[name, list[index + 1]]]));
   }
-  return pairs.flatMap(([name, values]) =>
-    [values ?? []].flat().map((value): [string, string] => [String(name).toLowerCase(), String(value)]),
-  );
+  const result: HeaderList = [];
+  for (const [name, values] of pairs) {
+    if (values == null) continue;
+    for (const value of Array.isArray(values) ? values : [values])
+      result.push([String(name).toLowerCase(), String(value)]);
+  }
+  return result;
 }
 
 /** Groups the values of a repeated header, as `setHeader` expects them. */

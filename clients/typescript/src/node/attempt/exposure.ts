@@ -12,13 +12,16 @@ const SOCKET_STATES = [...STATES, 'writable', 'writableEnded', 'readableEnded', 
 export type OnExposed = (isHandler: boolean) => void;
 
 /** The listeners that an event of the socket reaches. A request that has been read to its end emits nothing more. */
-const listenersFor = (request: IncomingMessage | undefined, event: string): unknown[] => [
-  ...(request?.socket?.listeners?.(event) ?? []),
-  ...(event === 'close' && !request?.destroyed ? REQUEST_EVENTS : []).flatMap((name) => request?.listeners?.(name)),
-];
+function listenersFor(request: IncomingMessage | undefined, events: string[]): unknown[] {
+  const listeners: unknown[] = [];
+  const socket = request?.socket;
+  for (const event of events) listeners.push(...(socket?.listeners?.(event) ?? []));
+  if (!events.includes('close') || request?.destroyed) return listeners;
+  for (const event of REQUEST_EVENTS) listeners.push(...(request?.listeners?.(event) ?? []));
+  return listeners;
+}
 
-export const disconnectListeners = (request?: IncomingMessage): unknown[] =>
-  SOCKET_EVENTS.flatMap((event) => listenersFor(request, event));
+export const disconnectListeners = (request?: IncomingMessage): unknown[] => listenersFor(request, SOCKET_EVENTS);
 
 /** Whether the connection is closing, which precedes its events. */
 export function isClosing({ req }: ServerResponse): boolean {
@@ -33,7 +36,7 @@ export function watchListeners(response: ServerResponse, ofServer: unknown[] | u
   const { socket } = req;
   const earlier = disconnectListeners(req);
   function check(event: string): void {
-    const listeners = listenersFor(req, event);
+    const listeners = listenersFor(req, [event]);
     if (listeners.some((listener) => !earlier.includes(listener))) onExposed(true);
     else if (ofServer && listeners.some((listener) => !ofServer.includes(listener))) onExposed(false);
   }
