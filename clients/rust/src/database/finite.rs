@@ -1,107 +1,109 @@
-//! Finds a NaN or an infinity in a value. serde_json writes them as `null`, and has no option to reject them.
+//! Rejects a NaN or an infinity in a value. serde_json writes them as `null`, and has no option to reject them.
 
-use std::fmt;
+use std::fmt::Display;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// Ignores the value's own errors, such as that of an iterator that can be serialized only once.
-pub(super) fn is_finite(value: &(impl Serialize + ?Sized)) -> bool {
-    !matches!(value.serialize(Finite), Err(Error::NotFinite))
-}
+pub(super) const NOT_FINITE: &str = "the request contains a NaN or an infinity, which JSON stores as null, so \
+    different requests would look the same; pass None or a string instead";
 
-#[derive(Debug)]
-enum Error {
-    NotFinite,
-    Other,
-}
+/// Wraps a value, and then its serializer and each of its parts. Serializing fails with the message [`NOT_FINITE`].
+pub(super) struct Finite<T>(pub T);
 
-impl fmt::Display for Error {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, formatter)
+impl<T: Serialize + ?Sized> Serialize for Finite<&T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(Finite(serializer))
     }
 }
 
-impl std::error::Error for Error {}
-
-impl ser::Error for Error {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self::Other
-    }
-}
-
-/// Visits every part of a value, and produces no output.
-struct Finite;
-
-type Result<T> = std::result::Result<T, Error>;
 type Name = &'static str;
 
-/// Defines methods that ignore their arguments.
-macro_rules! accept {
-    ($result:expr => $type:ty: $($method:ident($($argument:ty),*))+) => {
-        $(fn $method(self, $(_: $argument),*) -> $type { Ok($result) })+
-    };
-}
-
-/// Defines methods that check their last argument.
-macro_rules! visit {
-    ($receiver:ty: $($method:ident($($argument:ty),*))+) => {$(
-        fn $method<T: Serialize + ?Sized>(self: $receiver, $(_: $argument,)* value: &T) -> Result<()> {
-            value.serialize(Finite)
+/// Defines methods that pass on their arguments.
+macro_rules! forward {
+    ($($method:ident($($name:ident: $type:ty),*))+) => {$(
+        fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
+            self.0.$method($($name),*)
         }
     )+};
 }
 
-impl Serializer for Finite {
-    type Ok = ();
-    type Error = Error;
-    type SerializeSeq = Self;
-    type SerializeTuple = Self;
-    type SerializeTupleStruct = Self;
-    type SerializeTupleVariant = Self;
-    type SerializeMap = Self;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Self;
+/// Defines methods that begin a compound value.
+macro_rules! begin {
+    ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident)+) => {$(
+        type $compound = Finite<S::$compound>;
 
-    fn serialize_f32(self, number: f32) -> Result<()> {
-        self.serialize_f64(number.into())
-    }
-
-    fn serialize_f64(self, number: f64) -> Result<()> {
-        if number.is_finite() { Ok(()) } else { Err(Error::NotFinite) }
-    }
-
-    accept! { () => Result<()>:
-        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
-        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
-        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
-        serialize_none() serialize_unit() serialize_unit_struct(Name) serialize_unit_variant(Name, u32, Name)
-    }
-    accept! { Self => Result<Self>:
-        serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize)
-        serialize_tuple_struct(Name, usize) serialize_tuple_variant(Name, u32, Name, usize)
-        serialize_struct(Name, usize) serialize_struct_variant(Name, u32, Name, usize)
-    }
-    visit! { Self: serialize_some() serialize_newtype_struct(Name) serialize_newtype_variant(Name, u32, Name) }
-}
-
-macro_rules! parts {
-    ($($name:ident { $($methods:tt)+ })+) => {$(
-        impl ser::$name for Finite {
-            type Ok = ();
-            type Error = Error;
-
-            visit! { &mut Self: $($methods)+ }
-            accept! { () => Result<()>: end() }
+        fn $method(self, $($name: $type),*) -> Result<Self::$compound, S::Error> {
+            self.0.$method($($name),*).map(Finite)
         }
     )+};
 }
 
-parts! {
+/// Defines methods that check a further argument.
+macro_rules! check {
+    ($receiver:ty => $result:ty: $($method:ident($($name:ident: $type:ty),*))+) => {$(
+        fn $method<T: Serialize + ?Sized>(self: $receiver, $($name: $type,)* value: &T) -> Result<$result, S::Error> {
+            self.0.$method($($name,)* &Finite(value))
+        }
+    )+};
+}
+
+impl<S: Serializer> Serializer for Finite<S> {
+    type Ok = S::Ok;
+    type Error = S::Error;
+
+    fn serialize_f32(self, number: f32) -> Result<S::Ok, S::Error> {
+        if number.is_finite() { self.0.serialize_f32(number) } else { Err(ser::Error::custom(NOT_FINITE)) }
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<S::Ok, S::Error> {
+        if number.is_finite() { self.0.serialize_f64(number) } else { Err(ser::Error::custom(NOT_FINITE)) }
+    }
+
+    fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
+        self.0.collect_str(value)
+    }
+
+    forward! {
+        serialize_i8(it: i8) serialize_i16(it: i16) serialize_i32(it: i32) serialize_i64(it: i64)
+        serialize_u8(it: u8) serialize_u16(it: u16) serialize_u32(it: u32) serialize_u64(it: u64)
+        serialize_i128(it: i128) serialize_u128(it: u128)
+        serialize_bool(it: bool) serialize_char(it: char) serialize_str(it: &str) serialize_bytes(it: &[u8])
+        serialize_none() serialize_unit() serialize_unit_struct(name: Name)
+        serialize_unit_variant(name: Name, index: u32, variant: Name)
+    }
+    begin! {
+        serialize_seq(length: Option<usize>) -> SerializeSeq
+        serialize_map(length: Option<usize>) -> SerializeMap
+        serialize_tuple(length: usize) -> SerializeTuple
+        serialize_struct(name: Name, length: usize) -> SerializeStruct
+        serialize_tuple_struct(name: Name, length: usize) -> SerializeTupleStruct
+        serialize_tuple_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeTupleVariant
+        serialize_struct_variant(name: Name, index: u32, variant: Name, length: usize) -> SerializeStructVariant
+    }
+    check! { Self => S::Ok:
+        serialize_some() serialize_newtype_struct(name: Name)
+        serialize_newtype_variant(name: Name, index: u32, variant: Name)
+    }
+}
+
+macro_rules! compounds {
+    ($($compound:ident { $($methods:tt)+ })+) => {$(
+        impl<S: ser::$compound> ser::$compound for Finite<S> {
+            type Ok = S::Ok;
+            type Error = S::Error;
+
+            check! { &mut Self => (): $($methods)+ }
+            forward! { end() }
+        }
+    )+};
+}
+
+compounds! {
     SerializeSeq { serialize_element() }
     SerializeTuple { serialize_element() }
     SerializeTupleStruct { serialize_field() }
     SerializeTupleVariant { serialize_field() }
     SerializeMap { serialize_key() serialize_value() }
-    SerializeStruct { serialize_field(Name) }
-    SerializeStructVariant { serialize_field(Name) }
+    SerializeStruct { serialize_field(name: Name) }
+    SerializeStructVariant { serialize_field(name: Name) }
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::errors::{Detail, Error};
-use super::finite::is_finite;
+use super::finite::{Finite, NOT_FINITE};
 use super::outcome::Completion;
 
 pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Result<Completion<String>, Error> {
@@ -16,15 +16,10 @@ pub(crate) fn encode_response<T: Serialize>(completion: &Completion<T>) -> Resul
 }
 
 pub(crate) fn encode_request(request: &(impl Serialize + ?Sized)) -> Result<String, Error> {
-    let json = serde_json::to_string(request)
-        .map_err(|error| Error::Configuration(Detail::caused("the request cannot be converted to JSON", error)))?;
-    if json.contains("null") && !is_finite(request) {
-        return Err(Error::configuration(
-            "the request contains a NaN or an infinity, which JSON stores as null, so different requests would look \
-             the same; pass None or a string instead",
-        ));
-    }
-    Ok(json)
+    serde_json::to_string(&Finite(request)).map_err(|error| match error.to_string().as_str() {
+        NOT_FINITE => Error::configuration(NOT_FINITE),
+        _ => Error::Configuration(Detail::caused("the request cannot be converted to JSON", error)),
+    })
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(subject: &str, json: &str) -> Result<T, Error> {
