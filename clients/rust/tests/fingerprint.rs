@@ -66,6 +66,62 @@ async fn mutated_json_agrees_with_serde() {
     }
 }
 
+/// A xorshift generator of documents, whose output must never change.
+struct Documents(u64);
+
+impl Documents {
+    fn below(&mut self, limit: usize) -> usize {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 % limit as u64) as usize
+    }
+
+    fn pick(&mut self, choices: &'static str) -> &'static str {
+        choices.split('|').nth(self.below(choices.split('|').count())).unwrap()
+    }
+
+    fn string(&mut self) -> String {
+        let characters = r#"a|a|b|B| |:|}|é|😀|\"|\\|\/|\n|\u0061|\u0000|\ud83d|\uDE00"#;
+        let length = if self.below(500) == 0 { 3000 } else { self.below(3) };
+        format!("\"{}\"", (0..length).map(|_| self.pick(characters)).collect::<String>())
+    }
+
+    fn value(&mut self, depth: usize) -> String {
+        let (kind, count) = (self.below(if depth == 0 { 2 } else { 5 }), self.below(5));
+        let text = match kind {
+            0 => self.pick("0|-0|1.50|1E+2|9007199254740993|true|null").to_owned(),
+            1 => self.string(),
+            2 => format!("[{}]", (0..count).map(|_| self.value(depth - 1)).collect::<Vec<_>>().join(",")),
+            _ => {
+                let members = (0..count).map(|_| format!("{} :{}", self.string(), self.value(depth - 1)));
+                format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
+            }
+        };
+        text + self.pick("||| |\r\n\t")
+    }
+
+    /// One document in four has a wrong byte.
+    fn next(&mut self) -> Vec<u8> {
+        let mut document = self.value(4).into_bytes();
+        if self.below(4) == 0 {
+            let at = self.below(document.len());
+            document[at] = b"\"\\,:[]{}0 \xff\x7f"[self.below(12)];
+        }
+        document
+    }
+}
+
+/// Digests are stored data. The expected value was computed with release 0.17.0.
+#[tokio::test]
+async fn generated_json_has_the_released_digests() {
+    let (mut documents, mut digests) = (Documents(1), String::new());
+    for _ in 0..1000 {
+        digests += &digest(JSON, documents.next()).await;
+    }
+    assert_eq!(hash(digests), "714baf383ef378dea1e7e622c2cd6828b390771d1a1316c983a60473d44b17c2");
+}
+
 #[tokio::test]
 async fn forms_are_canonical() {
     let canonical = "=&a=2&a=1&a-=%3D%2B%20%25z&b=";

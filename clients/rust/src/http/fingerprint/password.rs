@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use memchr::{memchr_iter, memchr2_iter};
 use percent_encoding::percent_decode;
 
 use super::form;
@@ -34,7 +35,9 @@ pub(super) fn in_json(body: &[u8]) -> bool {
             number => is_password_name(name) && number.get(..MIN_DIGITS)?.iter().all(u8::is_ascii_digit),
         })
     };
-    body.iter().enumerate().any(|(at, byte)| *byte == b':' && is_password(at) == Some(true))
+    // Most bodies have none of the words, and finding that out is faster than looking at each colon.
+    let is_word = |at: usize| body.get(at..at + 4).is_some_and(|text| text.eq_ignore_ascii_case(b"pass"));
+    memchr2_iter(b'p', b'P', body).any(is_word) && memchr_iter(b':', body).any(|at| is_password(at) == Some(true))
 }
 
 /// Accepts names such as `newPassword`, `password2` and `user[password]`, but not `show_password`.
