@@ -16,8 +16,8 @@ def create(request):
 
 if MODE in ("plain", "attempt"):
     create = transaction.atomic(create)
-if MODE in ("plain", "by_hand"):
-    settings.MIDDLEWARE = ["by_hand.middleware"] if MODE == "by_hand" else []
+if MODE == "plain":
+    settings.MIDDLEWARE = []
 else:
     create = idempotent(scope=lambda request: request.user.pk, mode=MODE)(create)
 urlpatterns.append(path("bench", api_view(["POST"])(create)))

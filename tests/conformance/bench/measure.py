@@ -20,19 +20,18 @@ from support import App, Client, proxy, until
 HERE = Path(__file__).parent
 MODES = ["plain", "transaction", "attempt"]
 # Each application's module and modes. "prepared" is transaction mode with prepared statements, and "peer" uses Redis.
-# "shared" uses transactionalPool, and "by_hand" sends the statements of transaction mode without the package.
+# "shared" uses transactionalPool.
 APPLICATIONS = {
-    "django": ("django_bench", [*MODES, "by_hand"]),
+    "django": ("django_bench", MODES),
     "flask": ("flask_bench", MODES),
     "fastapi_psycopg": ("fastapi_bench", [*MODES, "peer"]),
     "fastapi": ("fastapi_bench", [*MODES, "peer"]),
-    "express": ("node_bench", [*MODES, "by_hand", "shared", "prepared", "peer"]),
+    "express": ("node_bench", [*MODES, "shared", "prepared", "peer"]),
     "fastify": ("node_bench", [*MODES, "prepared", "peer"]),
     "axum": ("axum_bench", MODES),
 }
 TITLES = {
     "plain": "Unprotected",
-    "by_hand": "Hand-written",
     "transaction": "Transaction",
     "shared": "Shared pool",
     "prepared": "Prepared",
@@ -80,9 +79,9 @@ def measure(name, environment, body):
     module, modes = APPLICATIONS[name]
     with ExitStack() as running:
         apps, results = {}, {count: {title: [] for title in columns} for count in options.connections}
-        for title, (mode, package) in columns.items():
-            if mode in modes and (module == "node_bench" or not package):
-                app = App(name, module, HERE, MODE=mode, PACKAGE=package, **environment)
+        for title, mode in columns.items():
+            if mode in modes:
+                app = App(name, module, HERE, MODE=mode, **environment)
                 apps[title] = running.enter_context(closing(app)), mode
                 # Warm-up. V8 optimizes a function only after thousands of calls.
                 load(app, mode, 8 if module == "node_bench" else 1, 8, body)
@@ -129,13 +128,8 @@ parser.add_argument("--connections", nargs="+", type=int, default=[1, 8])
 parser.add_argument("--latency", nargs="+", type=float, default=[0, 1], help="milliseconds per round trip")
 parser.add_argument("--modes", nargs="+", choices=TITLES, default=list(TITLES), help="measured in addition to plain")
 parser.add_argument("--bodies", nargs="+", choices=BODIES, default=["small"])
-parser.add_argument("--baseline", type=Path, help="the folder of another built TypeScript package, to compare with")
 options = parser.parse_args()
-
-# Each column's mode, and its package if that is not the installed one.
-columns = {title: (mode, "") for mode, title in TITLES.items() if mode in ["plain", *options.modes]}
-for mode in ["transaction", "attempt"] if options.baseline else []:
-    columns[f"{TITLES[mode]}, baseline"] = (mode, str(options.baseline.resolve()))
+columns = {title: mode for mode, title in TITLES.items() if mode in ["plain", *options.modes]}
 
 with psycopg.connect() as connection:
     postmaster = int(process_status(connection.info.backend_pid)[1])

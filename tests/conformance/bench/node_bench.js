@@ -3,16 +3,15 @@ import { RedisStorageAdapter } from '@node-idempotency/storage-adapter-redis';
 import express from 'express';
 import Fastify from 'fastify';
 import pg from 'pg';
-import { byHand } from './by_hand.js';
 
-const { APP, MODE, PACKAGE, PORT, REDIS_URL } = process.env;
+const { APP, MODE, PORT, REDIS_URL } = process.env;
 const options = {
   transaction: { mode: 'transaction' },
   shared: { mode: 'transaction' },
   prepared: { mode: 'transaction', preparedStatements: true },
   attempt: { mode: 'attempt' },
 }[MODE];
-const adapter = options && (await import(PACKAGE ? `${PACKAGE}/dist/${APP}.mjs` : `pg-idempotency/${APP}`));
+const adapter = options && (await import(`pg-idempotency/${APP}`));
 const pool = MODE === 'shared' ? adapter.transactionalPool(new pg.Pool()) : new pg.Pool();
 const idempotent = adapter?.idempotency({ pool, scope: () => 'ada', ...options });
 
@@ -56,9 +55,7 @@ const MODES = {
 const work = MODE === 'peer' ? await withPeer() : MODES[MODE];
 const handler = async (request, response) => void response.status(201).send(await work(request));
 
-if (MODE === 'by_hand') {
-  express().post('/bench', byHand(pool, insert)).listen(Number(PORT), '127.0.0.1');
-} else if (APP === 'express') {
+if (APP === 'express') {
   const route = adapter ? [adapter.captureBody, express.json(), idempotent(handler)] : [express.json(), handler];
   express().post('/bench', route).listen(Number(PORT), '127.0.0.1');
 } else {

@@ -1,0 +1,156 @@
+"""Compares each call of the packages with the same statements by hand, and prints Markdown tables."""
+
+import argparse
+import os
+import time
+import uuid
+from collections import deque
+from contextlib import ExitStack, closing, contextmanager
+from functools import cache
+from itertools import product
+from pathlib import Path
+from statistics import median
+
+import psycopg
+import shapes
+from processes import Application, Worker
+from support import proxy
+
+FUNCTIONS, MODES = ["consume", "once", "attempt", "record"], ["transaction_mode", "attempt_mode"]
+# The calls of each language's worker, and of each framework's application. "record" is attempt with that callback.
+CALLS = {"python": [*FUNCTIONS, "fingerprint"], "typescript": FUNCTIONS, "rust": FUNCTIONS[:2] + FUNCTIONS[3:]}
+CALLS |= dict.fromkeys(["fastapi", "django", "express", "axum"], MODES)
+BY_HAND, PACKAGE = "by hand", "package"
+SMALL = 1000
+# V8 optimizes a function only after thousands of calls.
+WARM_UP = {"typescript": 3000, "express": 3000}
+request = cache(shapes.request)
+
+
+def variants():
+    """Returns the environment of each process that takes part in a comparison."""
+    installed = {"AXUM_PROGRAMS": os.environ.get("AXUM_PROGRAMS", "")}
+    result = {BY_HAND: installed | {"BY_HAND": "1"}, PACKAGE: installed}
+    if other := options.baseline and options.baseline.resolve():
+        result["baseline"] = {
+            "PYTHONPATH": f"{other}/clients/python/src:{os.environ['PYTHONPATH']}",
+            "PACKAGE": f"{other}/clients/typescript",
+            "AXUM_PROGRAMS": f"{other}/target/rust/release",
+        }
+    return result
+
+
+@contextmanager
+def start(target, call, environment):
+    with closing((Application if call in MODES else Worker)(target, CALL=call, **environment)) as process:
+        process.load(request("rows", 200))
+        yield process
+
+
+def prepare_keys(process, kind, count):
+    """Returns `count` new keys, or as many copies of a used one."""
+    keys = [uuid.uuid4().hex for _ in range(count if kind == "first" else 1)]
+    if kind == "first":
+        return keys
+    assert process.call(keys) == 1
+    return keys * count
+
+
+def run(process, kind, keys):
+    """Returns the CPU seconds per call, and the process's peak memory during the calls."""
+    process.reset_peak_memory()
+    before = process.cpu_seconds()
+    assert process.call(keys) == (len(keys) if kind == "first" else 0)
+    return (process.cpu_seconds() - before) / len(keys), process.peak_bytes()
+
+
+def compare(processes, kind, body):
+    """Returns each process's result for each round. The processes take turns, in a rotating order."""
+    count = max(1, options.calls_per_round * 2000 // (2000 + len(body)))
+    used, results, names = {}, {name: [] for name in processes}, deque(processes)
+    for name, process in processes.items():
+        process.load(body)
+        used[name] = prepare_keys(process, "replay", count)
+    for _ in range(options.rounds):
+        for name in names:
+            keys = used[name] if kind == "replay" else prepare_keys(processes[name], kind, count)
+            results[name].append(run(processes[name], kind, keys))
+        names.rotate()
+    return results
+
+
+def round_trips(target, call, environment):
+    """Yields the count for each kind of call. "1+1" means that the caller does not wait for the second round trip."""
+    trips, address = [], f"{os.environ['PGHOST']}/.s.PGSQL.{os.environ['PGPORT']}"
+    with (
+        proxy(address, delay=0.01, on_round_trip=trips.append) as relay,
+        start(target, call, environment | {"PGHOST": "127.0.0.1", "PGPORT": str(relay.port)}) as process,
+    ):
+        # Drivers open their connections and prepare their statements during the first calls.
+        process.call(prepare_keys(process, "first", 7))
+        for kind in kinds(call):
+            keys = prepare_keys(process, kind, 1)
+            time.sleep(0.1)
+            trips.clear()
+            process.call(keys)
+            awaited = len(trips)
+            time.sleep(0.1)
+            yield f"{awaited}+{len(trips) - awaited}".removesuffix("+0")
+
+
+def kinds(call):
+    return ["first"] if call == "fingerprint" else ["first", "replay"]
+
+
+def ratios(results, metric):
+    """Formats the median and the range of the rounds' ratios to the hand-written code, for each other variant."""
+    for name in packages:
+        values = [own[metric] / base[metric] for own, base in zip(results[name], results[BY_HAND], strict=True)]
+        yield f"{median(values):.2f} ({min(values):.2f} - {max(values):.2f})"
+
+
+def print_row(*cells):
+    print("|", " | ".join(cells), "|", flush=True)
+
+
+def print_header(*cells):
+    print(f"\n| {' | '.join(cells)} |\n{'|---' * len(cells)}|")
+
+
+def print_costs(target, call):
+    with ExitStack() as running:
+        processes = {name: running.enter_context(start(target, call, it)) for name, it in variants().items()}
+        for process, kind in product(processes.values(), kinds(call)):
+            process.call(prepare_keys(process, kind, WARM_UP.get(target, 50) * options.calls_per_round // 200 + 1))
+        # A process may keep the memory of a larger request.
+        for size in sorted(options.sizes):
+            for shape, kind in product(options.shapes[:1] if size < SMALL else options.shapes, kinds(call)):
+                results = compare(processes, kind, request(shape, size))
+                seconds, peak = map(median, zip(*results[BY_HAND], strict=True))
+                cells = [f"{seconds * 1e6:,.0f}", *ratios(results, 0), f"{peak / 1e6:.0f}", *ratios(results, 1)]
+                print_row(target, call, f"{size:,}", shape, kind, *cells)
+    with psycopg.connect() as connection:
+        connection.execute("TRUNCATE idempotency.idempotency_record, idempotency.idempotency_attempt_history")
+
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--rounds", type=int, default=5)
+parser.add_argument("--calls-per-round", type=int, default=200, help="fewer for large requests")
+parser.add_argument("--targets", nargs="+", choices=CALLS, default=list(CALLS))
+parser.add_argument("--calls", nargs="+", choices=CALLS["python"] + MODES, default=CALLS["python"] + MODES)
+parser.add_argument("--sizes", nargs="+", type=int, default=[200, 100_000, 8_000_000], help="bytes per request")
+parser.add_argument("--shapes", nargs="+", choices=shapes.SHAPES, default=list(shapes.SHAPES))
+parser.add_argument("--baseline", type=Path, help="a checkout of another release with built packages, to compare with")
+options = parser.parse_args()
+packages = list(variants())[1:]
+selected = [(target, call) for target in options.targets for call in CALLS[target] if call in options.calls]
+
+print(f"Median and range of {options.rounds} rounds. The packages' columns are relative to the hand-written code.")
+cpu, memory = ([f"{metric}, {name}" for name in packages] for metric in ("CPU", "Memory"))
+print_header("Target", "Call", "Bytes", "Shape", "Kind", "CPU by hand, µs", *cpu, "Memory by hand, MB", *memory)
+for target, call in selected:
+    print_costs(target, call)
+print_header("Target", "Call", *(f"Round trips, {name}: first call, replay" for name in variants()))
+for target, call in selected:
+    if call != "fingerprint":
+        print_row(target, call, *(", ".join(round_trips(target, call, it)) for it in variants().values()))
