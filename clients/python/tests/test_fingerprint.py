@@ -69,6 +69,15 @@ def record_calls(monkeypatch, owner, name):
     return calls
 
 
+def peak_memory(body):
+    tracemalloc.start()
+    try:
+        assert body_digest(JSON, body).startswith("json:")
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
 @pytest.fixture(params=["default steps", "small steps"])
 def generator(request, monkeypatch):
     if request.param == "small steps":
@@ -206,13 +215,30 @@ def test_a_value_with_a_space_is_not_taken_for_an_unusual_name():
 def test_memory_stays_within_three_times_the_body(character, length):
     text = (character * (length // len(character.encode()))).encode()
     body = b'{"z":0,"a":{%b}}' % b",".join(b'"%d":"%b"' % (n * 7919 % 5003, text) for n in range(1_000_000 // length))
-    tracemalloc.start()
-    try:
-        assert body_digest(JSON, body).startswith("json:")
-        peak = tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
-    assert peak < 3 * len(body)
+    assert peak_memory(body) < 3 * len(body)
+
+
+def test_memory_with_many_open_objects():
+    # The sentinels keep the members from being read in pieces.
+    level = b"{%b" % b"".join(b'"%d":%b,' % (n, b"0" if n % 40 else rb'"\u0001"') for n in range(81)) + b'"z":'
+    body = level * 150 + b'"%b"' % (b"x" * 900_000) + b"}" * 150
+    assert peak_memory(body) < 3 * len(body)
+
+
+def test_memory_with_large_values_in_deep_objects(monkeypatch):
+    # Small steps let a small body stand for a large one.
+    monkeypatch.setattr(json_members, "_RUN_BYTES", 1000)
+    monkeypatch.setattr(_canonical_json, "_SMALL_BYTES", -1)
+    monkeypatch.setattr(_canonical_json, "_MAX_PIECE_BYTES", 2048)
+    body = b"[%b]" % b",".join([b'{"":' * 50 + rb'"%b\u0001"' % (b"x" * 1000) + b"}" * 50] * 80)
+    assert peak_memory(body) < 3 * len(body)
+
+
+@pytest.mark.parametrize("member", ['"{n}":"{text}"', '"{n}{text}":0'], ids=["values", "names"])
+def test_memory_with_a_long_member_in_each_run(member):
+    members = [member.format(n=n, text="xxxxxxxxxxxé" * 2300) + f',"z{n}":0' for n in range(34)]
+    body = ("{" + ",".join(members) + "}").encode()
+    assert peak_memory(body) < 3.2 * len(body)
 
 
 @pytest.mark.parametrize(("name", "needs_secret"), [(b"PassPhrase", True), (b"has_passphrase", False)])

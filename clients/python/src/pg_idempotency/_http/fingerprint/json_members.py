@@ -23,17 +23,17 @@ _COLON, _COMMA = b":,"
 class Members:
     def __init__(self) -> None:
         self._runs: list[Iterable[_Member]] = []
-        self._batch: dict[bytes, _Member] = {}
-        self._batch_bytes = 0
+        # The batch: the unsorted members since the last run. It is lines too, because every open object has one.
+        self._names, self._values = bytearray(), bytearray()
 
     def add(self, name: bytearray, value: Output) -> None:
-        key, size = _key(name), len(name) + len(value[0])
-        if len(value) > 1 or size > _RUN_BYTES:
-            self._batch[key] = key, b"", [name, bytearray(b":"), *value]
+        if len(value) > 1 or len(name) + len(value[0]) > _RUN_BYTES:
+            self._end_batch()
+            self._runs.append([(_key(name), b"", [name, bytearray(b":"), *value])])
             return
-        self._batch[key] = key, bytes(name) + b"\n", bytes(value[0]) + b"\n"
-        self._batch_bytes += size
-        if self._batch_bytes > _RUN_BYTES:
+        self._names += name + b"\n"
+        self._values += value[0] + b"\n"
+        if len(self._names) + len(self._values) > _RUN_BYTES:
             self._end_batch()
 
     def add_sorted(self, names: bytes, values: bytes) -> None:
@@ -43,8 +43,9 @@ class Members:
 
     def write(self, output: Output) -> None:
         """Appends the members, each followed by a comma."""
-        members: Iterable[_Member] = sorted(self._batch.values())
-        if self._runs:  # The merge is stable, so the last member of each name comes first.
+        members: Iterable[_Member] = self._sorted_batch()
+        if self._runs:
+            # The merge is stable and gets the latest run first, so the last member of each name comes first.
             members = heapq.merge(members, *reversed(self._runs), key=itemgetter(0))
         buffer, previous = output[-1], None
         for key, name, value in members:
@@ -57,27 +58,41 @@ class Members:
                 buffer += value
                 buffer[-1] = _COMMA
             else:
-                output += value
-                buffer = output[-1]
+                buffer = _move(value, output)
                 buffer.append(_COMMA)
 
     def _end_batch(self) -> None:
-        names, values = [], []
-        for key, name, value in sorted(self._batch.values()):
-            if isinstance(value, bytes):
-                names.append(name)
-                values.append(value)
-            else:
-                self._runs.append([(key, name, value)])
-        if names:
+        if self._names:
+            _, names, values = zip(*self._sorted_batch(), strict=True)
             self._runs.append(_read_run(b"".join(names), b"".join(values)))
-        self._batch, self._batch_bytes = {}, 0
+            self._names, self._values = bytearray(), bytearray()
+
+    def _sorted_batch(self) -> list[tuple[bytes, bytes, bytes]]:
+        if not self._names:
+            return []
+        names, values = bytes(self._names).splitlines(True), bytes(self._values).splitlines(True)
+        keys = names if is_escaped(self._names) else [_key(name[:-1]) for name in names]
+        return sorted({member[0]: member for member in zip(keys, names, values, strict=True)}.values())
+
+
+def _move(parts: Output, output: Output) -> bytearray:
+    """Appends the parts, and returns the last buffer.
+
+    Small parts are copied. Otherwise, every object around a large value would leave three tiny buffers.
+    """
+    for part in parts:
+        if len(part) > _RUN_BYTES:
+            output.append(part)
+        else:
+            output[-1] += part
+    return output[-1]
 
 
 def _read_run(names: bytes, values: bytes) -> Iterator[_Member]:
     """As a generator, this frees the run as soon as the merge has consumed it."""
-    keys = BytesIO(names) if is_escaped(names) else (_key(line[:-1]) for line in BytesIO(names))
-    yield from zip(keys, BytesIO(names), BytesIO(values), strict=True)
+    names_are_keys = is_escaped(names)
+    for name, value in zip(BytesIO(names), BytesIO(values), strict=True):
+        yield name if names_are_keys else _key(name[:-1]), name, value
 
 
 def _key(name: bytes | bytearray) -> bytes:
