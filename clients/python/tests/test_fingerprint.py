@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import subprocess
 import sys
 import tracemalloc
@@ -204,6 +205,13 @@ def test_levels_do_not_all_search_the_same_bytes(monkeypatch):
     body = b"[%b]" % b",".join([b'{"b":' * 190 + b'"%b"' % (b"x" * 40_000) + b',"a":0}' * 190] * 8)
     assert body_digest(JSON, body) == reference(JSON, body)
     assert sum(len(data) for data, *_ in calls) < 5 * len(body)
+
+
+def test_no_group_has_a_possessive_quantifier():
+    """Python 3.11.2 matches such a group wrongly, which the other tests only show when they run in that version."""
+    for pattern in vars(_canonical_json).values():
+        if isinstance(pattern, re.Pattern):
+            assert not re.search(rb"\)([*+?]|\{[0-9,]+})\+", pattern.pattern)
 
 
 def test_a_value_with_a_space_is_not_taken_for_an_unusual_name():

@@ -24,14 +24,15 @@ _LOOKAHEAD = 4
 _TOO_DEEP = b"\0"
 
 _SPACE = rb"[ \t\n\r]*+"
-_LITERAL = rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?+(?:[eE][-+]?[0-9]++)?+|true|false|null"
+# No group here has a possessive quantifier, because in Python 3.11.2 it keeps the text of a repetition that failed.
+_LITERAL = rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++|)(?:[eE][-+]?[0-9]++|)|true|false|null"
 # A string without escapes. Here and below, the bounds only keep each match short; longer input takes more steps.
 _PLAIN_STRING = rb'"[^"\\\0-\x1f]{0,256}+"'
 # Group 1 is a whole simple value. Group 2 opens an array, an object or any other string.
 _VALUE = re.compile(rb'%b(?:(%b|%b)|([\[{"]))%b' % (_SPACE, _PLAIN_STRING, _LITERAL, _SPACE))
 _PLAIN_NAME = re.compile(rb"%b(%b)%b:" % (_SPACE, _PLAIN_STRING, _SPACE))
 # Simple array elements, each with its comma. Their strings have no spaces, so all white space can be deleted.
-_ELEMENTS = re.compile(rb'(?:%b(?:%b|"[^"\\\0- ]{0,64}+"|\[]|\{})%b,){1,1024}+' % (_SPACE, _LITERAL, _SPACE))
+_ELEMENTS = re.compile(rb'(?:%b(?:%b|"[^"\\\0- ]{0,64}+"|\[]|\{})%b,){1,1024}' % (_SPACE, _LITERAL, _SPACE))
 
 
 def canonical_json(document: bytes) -> Iterable[bytes | bytearray]:
