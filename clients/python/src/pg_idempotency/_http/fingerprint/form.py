@@ -18,7 +18,8 @@ Pair = tuple[bytes, bytes]
 _STEP_BYTES = 65536
 _STEP_PAIRS = 4096
 _needs_no_escape = re.compile(rb"[A-Za-z0-9_.~/-]{0,4096}").fullmatch
-# What a browser usually sends. It differs from the canonical form only in "+" and "%2F".
+# Text as a browser usually sends it, which differs from the canonical form only in "+" and "%2F". Its other escapes
+# are in uppercase, and stand for bytes that the canonical form escapes too.
 _is_nearly_canonical = re.compile(
     rb"(?:[A-Za-z0-9_.~/+-]++|%(?:[0189A-F][0-9A-F]|2[0-9A-CF]|3[A-F]|[46]0|5[B-E]|7[B-DF]))*+"
 ).fullmatch

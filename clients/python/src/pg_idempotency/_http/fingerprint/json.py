@@ -18,7 +18,7 @@ _MAX_DEPTH = 200
 _SMALL_BYTES = 256 * 1024
 _MIN_PIECE_BYTES = 2048
 _MAX_PIECE_BYTES = 32768
-# The bytes that may be searched for a piece, for each byte that has been parsed.
+# The search for a piece may be wasted, so it covers at most this many bytes for each byte that has been parsed.
 _LOOKAHEAD = 4
 # Valid JSON cannot contain this byte. It marks a value that is too deep, which a duplicate name may still replace.
 _TOO_DEEP = b"\0"
@@ -77,7 +77,8 @@ class _Parser:
             output[-1] += closing
             return self._skip_space(position + 1)
         members = Members() if opening == b"{" else None
-        # Pieces grow with the bytes since this position, so small containers and repeated failures cost little.
+        # A piece's size is proportional to the bytes parsed since `origin`, which is the container's start or the last
+        # failure to read a piece. So a small container needs no search, and failures cannot follow each other closely.
         origin = position
         while True:
             while not members and depth < _MAX_DEPTH and (elements := _ELEMENTS.match(source, position)):
@@ -104,7 +105,7 @@ class _Parser:
             position += 1
         if members:
             members.write(output)
-        output[-1][-1:] = closing
+        output[-1][-1:] = closing  # Replaces the last item's comma.
         return self._skip_space(self._expect(closing, position))
 
     def _read_piece(self, position: int, size: int, brackets: bytes, depth: int) -> Piece | None:

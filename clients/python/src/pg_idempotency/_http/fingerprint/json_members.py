@@ -96,7 +96,7 @@ def _read_run(names: bytes, values: bytes) -> Iterator[_Member]:
 
 
 def _key(name: bytes | bytearray) -> bytes:
-    """Returns a member's sort key, which is its quoted and escaped name as a line."""
+    """Returns a member's sort key, which is its quoted and escaped name as a line. It can be six times as long."""
     if is_escaped(name):
         return b"".join((name, b"\n"))
     key = BytesIO()

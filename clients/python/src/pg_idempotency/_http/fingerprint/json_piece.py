@@ -14,11 +14,13 @@ _ALL_STEPS = bytes((byte in b"[{") + 0xFF * (byte in b"]}") for byte in range(25
 
 class Piece(NamedTuple):
     length: int
-    """The bytes up to the next comma or closing bracket."""
+    """The size of the items in the source, without the comma or closing bracket after the last item."""
     value: Any
+    """The items, as a list or a dict."""
     is_sorted: bool
     """Whether the decoder has sorted the members of every object."""
     ensure_ascii: bool
+    """Whether to escape the characters after "~" now, rather than when the text is hashed."""
 
     def elements(self) -> bytes:
         return encode(self.value, self.is_sorted, self.ensure_ascii)[1:-1]
@@ -36,12 +38,13 @@ def read_piece(data: bytes, brackets: bytes, max_depth: int) -> Piece | None:
 
     Returns None if the first item is incomplete, if an item is invalid, or if only the incremental parser can decide.
     """
-    data = data[: data.rfind(b",") + 1]  # Also keeps the last character whole.
+    # An item may be cut off unless a comma follows it. Ending at a comma also keeps the last UTF-8 character whole.
+    data = data[: data.rfind(b",") + 1]
     outline = outline_of(data)
     levels = depths(outline.structure)
-    if max(levels) >= max_depth:
+    if max(levels) >= max_depth:  # The real depth may be one more.
         return None
-    # If the container ends in the data, the decoder stops there.
+    # A negative level means that the container ends in the data. The decoder stops there, so no cut is needed.
     if min(levels) >= 0 and not (data := _whole_items(data, outline)):
         return None
     try:
@@ -65,10 +68,12 @@ def _whole_items(data: bytes, outline: Outline) -> bytes:
         return b""
     steps = structure[:cut].translate(_ALL_STEPS)
     if unclosed := steps.count(1) - steps.count(0xFF):
-        # The comma is inside an item. Going backward, the sum reaches the total at the item's opening bracket.
+        # The comma is inside an item, so cut before that item. Summed backward from the comma, the steps first reach
+        # the number of unclosed brackets at the item's opening bracket.
         outermost = cut - 1 - indexOf(accumulate(array("b", steps[::-1])), unclosed)
         if (cut := structure.rfind(b",", 0, outermost)) < 0:
             return b""
-    # The outline has no offsets, but it has every comma.
+    # The outline has no offsets into the data, but it has every comma. So count the commas from the cut onward,
+    # including those in strings, and drop as many from the end of the data.
     later_strings = outline.strings[structure.count(b'"', 0, cut) :]
     return data.rsplit(b",", structure.count(b",", cut) + b"".join(later_strings).count(b","))[0]

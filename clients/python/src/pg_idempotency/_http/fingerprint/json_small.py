@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from .json_text import to_utf8
 
-# A number passes through the json module as a string between these sentinels, so that it stays as it was written.
+# A number passes through the json module as a string, so that it stays as it was written. One sentinel, U+0001, marks
+# the start of that string, and two mark its end. `decoder_for` rejects data that could contain a sentinel itself.
 _SENTINEL, _as_written = b"\\u0001", "\1{}\1\1".format
 _NEGATIVE_ZERO = re.compile(rb"-0(?![^\s,\]}])")
 # Names that consist of these characters sort the same with and without their quotes and escapes.
@@ -24,7 +25,10 @@ _DEPTH_STEPS = bytes.maketrans(b"[{]}", b"\1\1\xff\xff")
 
 class Outline(NamedTuple):
     structure: bytes
-    """The brackets, colons and commas, and a quote for each of `strings`. {"a": [1], "b c": 2} has {:[],":}."""
+    """The brackets, colons and commas outside strings, and a quote for each of `strings`.
+
+    For example, {"a": [1], "b c": 2} has the structure {:[],":}.
+    """
     strings: list[bytes]
     """The bytes outside `_PLAIN` of each string that has any."""
     has_unusual_name: bool
@@ -44,15 +48,19 @@ def canonical_small(document: bytes, max_depth: int) -> bytes:
 
 def outline_of(data: bytes) -> Outline:
     """Outlines valid JSON, which may be cut off anywhere."""
-    if b"\\" in data:
+    if b"\\" in data:  # After this, every quote starts or ends a string.
         data = data.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
+    # Plain strings become empty and are dropped. The rest alternates between structure and the content of a string.
     pieces = data.translate(None, _PLAIN).replace(b'""', b"").split(b'"')
     structure = b'"'.join(pieces[::2]).translate(None, b" ")
     return Outline(structure, pieces[1::2], b'":' in structure)
 
 
 def depths(structure: bytes) -> set[int]:
-    """Returns the values of a running sum of +1 and -1 for the brackets. Omitting the innermost level saves time."""
+    """Returns the levels of nesting that occur, counted from 0 at the start.
+
+    To save time, this skips containers that contain no other container. So the maximum may be one too low.
+    """
     steps = structure.translate(_DEPTH_STEPS, b'":,').replace(b"\1\xff", b"")
     return set(accumulate(array("b", steps), initial=0))
 
@@ -69,7 +77,7 @@ def encode(value: object, is_sorted: bool, ensure_ascii: bool) -> bytes:
 
 def encode_lines(values: list[object], is_sorted: bool, ensure_ascii: bool) -> bytes:
     """Encodes each value as a line."""
-    # A lone sentinel follows each value.
+    # One call encodes all values. A lone sentinel follows each, and becomes its line break.
     separated: list[object] = ["\1"] * (2 * len(values))
     separated[::2] = values
     text = to_utf8(_encoder(is_sorted, ensure_ascii).encode(separated)[1:-1] + ",")

@@ -21,7 +21,7 @@ def copy_string(source: bytes, position: int, output: bytearray) -> int:
     while position < len(source):
         part = _string_part(source, position, size)
         text = f'"{part.decode()}"'
-        value, end = _read_string(text)
+        value, end = _read_string(text)  # Stops before the added quote if the string ends in this part.
         if is_last := end < len(text):
             text = text[:end]
             part = text[1:-1].encode()
@@ -42,7 +42,8 @@ def _string_part(source: bytes, start: int, size: int) -> bytes:
         end += 1
     part = source[start:end]
     backslash = part.rfind(b"\\", -len(r"\u000"))
-    # In a run of backslashes, every other one starts an escape.
+    # An escape that starts in the last 5 bytes may be incomplete, so it is left for the next part. The backslash
+    # starts an escape only if an even number of backslashes precedes it.
     if backslash > 0 and end < len(source) and (backslash - len(part[:backslash].rstrip(b"\\"))) % 2 == 0:
         return part[:backslash]
     return part
@@ -50,6 +51,7 @@ def _string_part(source: bytes, start: int, size: int) -> bytes:
 
 def grows_little(data: bytes, text: str) -> bool:
     """Whether escapes add at most a third to `data`, whose decoded form is `text`."""
+    # An escape adds at most 4 bytes for each UTF-8 continuation byte, and 5 bytes to a DEL.
     growth = 4 * (len(data) - len(text)) + (5 * data.count(_DEL) if _DEL in data else 0)
     return 3 * growth <= len(data)
 
@@ -78,5 +80,6 @@ def escaped(data: bytes | bytearray) -> Iterable[bytes | bytearray]:
 def _escape(text: str) -> bytes:
     if text.isascii() and chr(_DEL) not in text:
         return text.encode()
-    # Escaping everything, and then restoring quotes and backslashes, runs no Python code for each character.
+    # The text is already JSON, so the escapes that the encoder adds to its quotes and backslashes are undone.
+    # That is faster than running Python code for each character.
     return encode_basestring_ascii(text)[1:-1].encode().replace(b'\\"', b'"').replace(b"\\\\", b"\\")
