@@ -26,6 +26,7 @@ from pg_idempotency.fastapi import Idempotency
 from proxy import Proxy
 from round_trip_support import engine_of, flask, url
 from rules_support import call_asgi
+from sqlalchemy import NullPool
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
@@ -48,22 +49,36 @@ def nothing(_connection: object) -> None:
 
 
 def test_consume_on_psycopg_sends_nothing_between_its_callback_and_commit(wire: Proxy) -> None:
-    async def consume_async() -> None:
-        engine = create_async_engine(url(wire, "psycopg"))
-        async with AsyncSession(engine) as session:
-            await aio.consume(session, "orders", str(uuid4()), None, lambda _: asyncio.sleep(0))
-        await engine.dispose()
-
     with engine_of(wire) as engine, Session(engine) as session:
         consume(session, "orders", str(uuid4()), None, nothing)
     with psycopg.connect(user="shop", host="127.0.0.1", port=wire.port) as connection:
         consume(connection, "orders", str(uuid4()), None, nothing)
-    asyncio.run(consume_async())
     sent = [statement for statements in wire.take() for statement in statements]
-    assert [sent[index + 1] for index, each in enumerate(sent) if "accept_message" in each] == ["COMMIT"] * 3
+    assert [sent[index + 1] for index, each in enumerate(sent) if "accept_message" in each] == ["COMMIT"] * 2
     with CaptureQueriesContext(django.db.connection) as captured:
         consume(django.db.connection, "orders", str(uuid4()), None, nothing)
     assert "SELECT 1" not in [query["sql"] for query in captured]
+
+
+@pytest.mark.usefixtures("database")
+@pytest.mark.parametrize("uses_sqlalchemy", [False, True])
+def test_async_consume_fails_if_a_waiting_task_aborts_its_transaction(uses_sqlalchemy: bool) -> None:
+    async def main() -> None:
+        tasks: list[asyncio.Task[object]] = []
+
+        async def handle(connection: Any) -> None:
+            execute = connection.exec_driver_sql if uses_sqlalchemy else connection.execute
+            tasks.append(asyncio.create_task(execute("SELECT 1 / 0")))
+            await execute("SELECT pg_sleep(0.02)")  # The task now waits for the connection.
+
+        engine = create_async_engine(url(None, "psycopg"), poolclass=NullPool)
+        opening = engine.connect() if uses_sqlalchemy else await psycopg.AsyncConnection.connect(user="shop")
+        async with opening as opened:
+            with pytest.raises(Exception, match="current transaction is aborted"):
+                await aio.consume(opened, "orders", str(uuid4()), None, handle)
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    asyncio.run(main())
 
 
 def test_consume_fails_if_django_would_roll_back_silently(database: Database) -> None:
