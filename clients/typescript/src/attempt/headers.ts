@@ -9,7 +9,10 @@ const DESCRIBES_RESPONSE =
   /^(content-(type|length|encoding|range|digest|md5)|repr-digest|etag|location|transfer-encoding|trailer)$/;
 
 const valueOf = (headers: HeaderList, wanted: string): string =>
-  headers.flatMap(([name, value]) => (name === wanted ? value : [])).join(', ');
+  headers
+    .filter(([name]) => name === wanted)
+    .map(([, value]) => value)
+    .join(', ');
 
 /** Returns the headers to store: not those that were set before the handler, and none for CORS. */
 export function ownHeaders(all: HeaderList, outer: HeaderList): HeaderList {

@@ -41,6 +41,7 @@ export async function acceptable(
   acceptEncoding: string | undefined,
   maxBytes: number,
 ): Promise<HttpResponse> {
+  if (!response.headers.some(([name]) => name === 'content-encoding')) return response;
   if (acceptEncoding === undefined) return acceptable(response, '', maxBytes).catch(() => response);
   const codings = response.headers
     .flatMap(([name, value]) => (name === 'content-encoding' ? split(value, ',') : []))
