@@ -21,4 +21,4 @@ if (BY_HAND) {
   };
   app.post('/orders', captureBody, express.json({ limit }), idempotency({ pool, scope: () => 'ada', mode })(create));
 }
-app.listen(Number(PORT), '127.0.0.1');
+app.listen(Number(PORT), '127.0.0.1').keepAliveTimeout = 0;

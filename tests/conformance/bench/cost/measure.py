@@ -21,9 +21,9 @@ FUNCTIONS, MODES = ["consume", "once", "attempt", "record"], ["transaction_mode"
 CALLS = {"python": [*FUNCTIONS, "fingerprint"], "typescript": FUNCTIONS, "rust": FUNCTIONS[:2] + FUNCTIONS[3:]}
 CALLS |= dict.fromkeys(["fastapi", "django", "express", "axum"], MODES)
 BY_HAND, PACKAGE = "by hand", "package"
-SMALL = 1000
-# V8 optimizes a function only after thousands of calls.
-WARM_UP = {"typescript": 3000, "express": 3000}
+SMALL, TURNS = 1000, 10
+# Batches of 50 calls of each kind. V8 optimizes a function only after thousands of calls, and again for a new path.
+WARM_UP = {"typescript": 120, "express": 120}
 request = cache(shapes.request)
 
 
@@ -57,25 +57,34 @@ def prepare_keys(process, kind, count):
 
 
 def run(process, kind, keys):
-    """Returns the CPU seconds per call, and the process's peak memory during the calls."""
-    process.reset_peak_memory()
+    """Returns the CPU seconds of the calls."""
     before = process.cpu_seconds()
     assert process.call(keys) == (len(keys) if kind == "first" else 0)
-    return (process.cpu_seconds() - before) / len(keys), process.peak_bytes()
+    return process.cpu_seconds() - before
 
 
 def compare(processes, kind, body):
-    """Returns each process's result for each round. The processes take turns, in a rotating order."""
-    count = max(1, options.calls_per_round * 2000 // (2000 + len(body)))
-    used, results, names = {}, {name: [] for name in processes}, deque(processes)
+    """Returns each process's CPU seconds per call, and its peak memory, for each round.
+
+    A round has several short turns in a rotating order, because a shared processor's speed changes within a second.
+    """
+    calls = max(1, options.calls_per_round * 4000 // (4000 + len(body)))
+    turns = min(calls, TURNS)
+    count, used, results, names = calls // turns, {}, {name: [] for name in processes}, deque(processes)
     for name, process in processes.items():
         process.load(body)
         used[name] = prepare_keys(process, "replay", count)
     for _ in range(options.rounds):
-        for name in names:
-            keys = used[name] if kind == "replay" else prepare_keys(processes[name], kind, count)
-            results[name].append(run(processes[name], kind, keys))
-        names.rotate()
+        seconds = dict.fromkeys(names, 0.0)
+        for process in processes.values():
+            process.reset_peak_memory()
+        for _ in range(turns):
+            for name in names:
+                keys = used[name] if kind == "replay" else prepare_keys(processes[name], kind, count)
+                seconds[name] += run(processes[name], kind, keys)
+            names.rotate()
+        for name, process in processes.items():
+            results[name].append((seconds[name] / turns / count, process.peak_bytes()))
     return results
 
 
@@ -120,8 +129,9 @@ def print_header(*cells):
 def print_costs(target, call):
     with ExitStack() as running:
         processes = {name: running.enter_context(start(target, call, it)) for name, it in variants().items()}
-        for process, kind in product(processes.values(), kinds(call)):
-            process.call(prepare_keys(process, kind, WARM_UP.get(target, 50) * options.calls_per_round // 200 + 1))
+        # The warm-up takes turns too, because a Node.js process that has been idle is slower for a long time.
+        for _, process, kind in product(range(WARM_UP.get(target, 1)), processes.values(), kinds(call)):
+            process.call(prepare_keys(process, kind, 50))
         # A process may keep the memory of a larger request.
         for size in sorted(options.sizes):
             for shape, kind in product(options.shapes[:1] if size < SMALL else options.shapes, kinds(call)):

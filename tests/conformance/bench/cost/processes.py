@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 import time
-from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -59,12 +58,17 @@ class Worker(Process):
 class Application(App, Process):
     def __init__(self, framework, **environment):
         super().__init__(framework, f"{framework}_route", HERE, **environment)
-        self.orders = set()
+        self.connection, self.orders = HTTPConnection("127.0.0.1", self.port, timeout=120), set()
 
     def command(self):
-        if self.name == "fastapi":
-            return [sys.executable, "-m", "uvicorn", "--log-level=warning", f"--port={self.port}", f"{self.module}:app"]
-        return [f"{self.environment['AXUM_PROGRAMS']}/cost"] if self.name == "axum" else super().command()
+        """No server closes an idle connection."""
+        uvicorn = f"-m uvicorn --log-level=warning --timeout-keep-alive=3600 --port={self.port} {self.module}:app"
+        return {
+            "fastapi": [sys.executable, *uvicorn.split()],
+            "django": [*super().command(), "--keep-alive=3600"],
+            "express": super().command(),
+            "axum": [f"{self.environment['AXUM_PROGRAMS']}/cost"],
+        }[self.name]
 
     @property
     def pid(self):
@@ -78,11 +82,10 @@ class Application(App, Process):
     def call(self, keys):
         """Sends one request per key, and returns the number of new orders."""
         known = len(self.orders)
-        with closing(HTTPConnection("127.0.0.1", self.port, timeout=120)) as connection:
-            for key in keys:
-                headers = {"Content-Type": "application/json", "Idempotency-Key": key}
-                connection.request("POST", "/orders", self.request, headers)
-                response = connection.getresponse()
-                assert response.status == 201, (response.read(), self.output())
-                self.orders.add(json.load(response)["id"])
+        for key in keys:
+            headers = {"Content-Type": "application/json", "Idempotency-Key": key}
+            self.connection.request("POST", "/orders", self.request, headers)
+            response = self.connection.getresponse()
+            assert response.status == 201, (response.read(), self.output())
+            self.orders.add(json.load(response)["id"])
         return len(self.orders) - known
