@@ -6,7 +6,7 @@
 # Not PG_MAJOR, which the official image's environment would override.
 ARG PG=18
 ARG POSTGRES_IMAGE=docker.io/library/postgres:${PG}-trixie
-ARG RUST_IMAGE=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST_IMAGE=docker.io/library/rust:1.100-slim-bookworm
 
 FROM ${RUST_IMAGE} AS rust
 

@@ -70,7 +70,7 @@ jobs:
         machine: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     # A package built on Debian 12 also installs on later releases.
-    container: rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1
+    container: rust:1.100.1-bookworm
     timeout-minutes: 30
     env:
       PG: ${{ matrix.pg }}
@@ -142,11 +142,11 @@ jobs:
         if: matrix.package == 'typescript'
         with:
           # The same npm as in publish_npm.
-          node-version: ">=24.5 <25"
+          node-version: 26
       - name: Compile the crate as crates.io will receive it
         if: matrix.package == 'rust'
         run: |
-          rustup default 1.95
+          rustup default 1.100
           python3 scripts/release/metadata.py "v$VERSION" "$REPOSITORY_URL"
           cargo publish --dry-run --locked --allow-dirty --all-features --manifest-path clients/rust/Cargo.toml
       - run: scripts/release/package.sh ${{ matrix.package }} "v$VERSION" "$REPOSITORY_URL"
@@ -178,7 +178,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24
+          node-version: 26
       - run: make docs
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
@@ -256,7 +256,7 @@ jobs:
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           # Includes npm 11.5.1 or later, which trusted publishing needs. It adds the provenance statement by itself.
-          node-version: ">=24.5 <25"
+          node-version: 26
           registry-url: https://registry.npmjs.org
       - run: npm publish --ignore-scripts ./*.tgz
   publish_crates:
@@ -274,7 +274,7 @@ jobs:
         with:
           persist-credentials: false
       - run: python3 scripts/release/metadata.py "$GITHUB_REF_NAME" "$REPOSITORY_URL"
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - uses: rust-lang/crates-io-auth-action@c6f97d42243bad5fab37ca0427f495c86d5b1a18 # v1.0.5
         id: auth
       - run: cargo publish --locked --no-verify --allow-dirty --manifest-path clients/rust/Cargo.toml
