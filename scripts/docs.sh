@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # make docs: builds the manual's site into target/site/html. A warning fails the build.
-# Needs Python 3.11 and Node.js 20, and installs the tools that site/ pins into target/site.
+# Needs Python 3.11 and Node.js 26, and installs the tools that site/ pins into target/site.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 for library in common setup; do

@@ -2,7 +2,6 @@
 // application that loads both forms has one copy of the package's state and classes.
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createRequire } from 'node:module';
 import { basename } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { copyManual } from './copy-manual.js';
@@ -11,7 +10,8 @@ import { copyManual } from './copy-manual.js';
 const source = (path) => fileURLToPath(new URL(path, import.meta.url));
 
 rmSync('dist', { recursive: true, force: true });
-const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc');
+// This is TypeScript 7. The name `typescript` is version 6, whose JavaScript API the linters need.
+const tsc = fileURLToPath(new URL('bin/tsc', import.meta.resolve('@typescript/native/package.json')));
 execFileSync(process.execPath, [tsc, '--project', source('.'), '--outDir', 'dist'], { stdio: 'inherit' });
 writeFileSync('dist/package.json', '{ "type": "commonjs" }\n');
 

@@ -4,7 +4,8 @@ import typescript from 'typescript-eslint';
 
 const TO_PROPERTY = 'AssignmentExpression[left.type="MemberExpression"]';
 const BUILT_IN = String.raw`/^((Aggregate|Range|Syntax|Type)?Error|(Uint8)?Array|ArrayBuffer|Date|Function|Map|Object|Promise|RegExp|Set)$/`;
-const WITH_NATIVE_CHECK = 'LogicalExpression[operator="||"]:has(CallExpression[callee.object.name="types"])';
+const NATIVE_CHECK = 'CallExpression:matches([callee.object.name="types"], [callee.property.name="isError"])';
+const WITH_NATIVE_CHECK = `LogicalExpression[operator="||"]:has(${NATIVE_CHECK})`;
 const RESTRICTED = [
   {
     selector: `BinaryExpression[operator="instanceof"][right.name=${BUILT_IN}]:not(${WITH_NATIVE_CHECK} *)`,

@@ -7,7 +7,7 @@ WEB_TREE=$WEB/node/tree
 WEB_SOURCES=(.gitignore CHANGELOG.md LICENSE README.md package.json clients docs examples
     sql/hosted/idempotency.sql tests/conformance tests/upgrade)
 
-have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; }
+have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; }
 
 # in_web COMMAND...: runs COMMAND with the installed packages on PYTHONPATH and PATH.
 in_web() {

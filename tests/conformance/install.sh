@@ -4,10 +4,10 @@
 #
 #   install.sh python              from the built wheel and from a Git URL
 #   install.sh typescript          from the built archive, and with the manual's command
-#   install.sh npm10|npm11|npm12   with the manual's command on that npm, and from a Git URL where it allows that
+#   install.sh npm11|npm12         with the manual's command on that npm, and from a Git URL where it allows that
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-for library in scripts/lib/{common,distribution}.sh tests/conformance/environment.sh; do
+for library in scripts/lib/common.sh tests/conformance/environment.sh; do
     # shellcheck source=/dev/null
     . "$library"
 done
@@ -69,12 +69,6 @@ install_as_documented() {
 # use_npm MAJOR: puts the newest release of that npm on the PATH.
 use_npm() {
     npm install --prefix "$work/npm" --prefer-offline=false "npm@$1"
-    if [ "$1" -ge 12 ]; then
-        conda_program >/dev/null || { say "SKIPPED: npm $1 needs a newer Node.js, from conda-forge" && exit 77; }
-        mkdir -p "$TOOLS"
-        [ -x "$TOOLS/node24/bin/node" ] || conda_create "$TOOLS/node24" nodejs=24
-        PATH=$TOOLS/node24/bin:$PATH
-    fi
     PATH=$work/npm/node_modules/.bin:$PATH
     [[ $(npm --version) = "$1".* ]]
 }
@@ -87,9 +81,7 @@ python)
 typescript)
     check_typescript from_tarball install_alone "$WEB"/dist/*.tgz
     check_typescript as_documented install_as_documented
-    # Yarn takes half a minute for a git URL, so only its requirements are checked. Yarn 1 rejects a build dependency
-    # that asks for a newer Node.js, and later releases run prepack instead of prepare.
-    grep -qx 'ignore-engines true' "$ROOT/.yarnrc"
+    # Yarn takes half a minute for a git URL, so only its requirement is checked: it runs prepack instead of prepare.
     node -e 'const { scripts } = require(process.argv[1]); assert.equal(scripts.prepack, scripts.prepare)' "$ROOT/package.json"
     ;;
 npm*)
@@ -97,5 +89,5 @@ npm*)
     check_typescript as_documented install_as_documented
     if [ "${1#npm}" -lt 12 ]; then check_typescript from_git install_alone "git+file://$work/origin"; fi
     ;;
-*) die "usage: tests/conformance/install.sh python|typescript|npm10|npm11|npm12" ;;
+*) die "usage: tests/conformance/install.sh python|typescript|npm11|npm12" ;;
 esac

@@ -52,7 +52,7 @@ def test_server_version(sh, web, database, seed):
 # The suite above already runs on the built wheel and archive.
 @pytest.mark.exhaustive
 @pytest.mark.one_version
-@pytest.mark.parametrize("name", [f"install/{name}" for name in ("python", "typescript", "npm10", "npm11", "npm12")])
+@pytest.mark.parametrize("name", [f"install/{name}" for name in ("python", "typescript", "npm11", "npm12")])
 def test_install(sh, web, database, name):
     sh.run('tests/conformance/install.sh "$1"', name.removeprefix("install/"))
 

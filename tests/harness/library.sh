@@ -34,7 +34,7 @@ use_conda() {
 conda_once() { [ -e "$1/.complete" ] || { rm -rf "$1" && conda_create "$@" && touch "$1/.complete"; }; }
 need_chromium() { need "${CHROMIUM:-chromium}" chromium; }
 need_pgpool() { need_unpacked pgpool pgpool2 && { pgpool --version || install_packages libmemcached11 libpq5; }; }
-need_node() { have_node || skip "Node.js 20 or later and npm are required"; }
+need_node() { have_node || skip "Node.js 26 or later and npm are required"; }
 # need_component rustfmt|clippy
 need_component() {
     if cargo "${1#rust}" --version >/dev/null 2>&1; then return; fi

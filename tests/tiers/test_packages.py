@@ -4,9 +4,8 @@ import os
 
 import pytest
 
-# The newest Python and the newest LTS release of Node.js. All other tests use the runtimes on the PATH.
+# All other tests use the Python on the PATH.
 USE_NEWEST_PYTHON = "use_conda python=3.15; setup_python; python3 --version"
-USE_NEWEST_NODE = "use_conda nodejs=26; node --version"
 
 PYTHON = {
     "sql_edition/newest": "in_python python pytest",
@@ -26,11 +25,6 @@ TYPESCRIPT = {
     "extension/pgbouncer": 'CLIENTS_INSTALL=1 "$ROOT/tests/clients/pgbouncer/pooled"'
     " node test/round-trips/pgbouncer.js",
 }
-TYPESCRIPT_ON_NEWEST_NODE = {
-    "newest_runtime/adapters": "node --test --test-reporter=spec --test-name-pattern='every write is protected'"
-    " test/applications/applications.test.js",
-    "newest_runtime/all": TYPESCRIPT["sql_edition/all"],
-}
 RUST = {
     "fmt": "need_component rustfmt; in_crate cargo fmt --all --check -- --config-path rustfmt.toml",
     "clippy": "need_component clippy; crate_cargo clippy --all-targets -- -D warnings",
@@ -47,8 +41,8 @@ RUST_TESTS = {
 
 
 def configurations(suite):
-    """Only LONG=1 repeats all of a package's tests: with other libraries, the newest runtime or the extension."""
-    repeats = "extension/oldest", "sql_edition/drizzle_1_all", "newest_runtime/all", "database/extension"
+    """Only LONG=1 repeats all of a package's tests: with other libraries or the extension."""
+    repeats = "extension/oldest", "sql_edition/drizzle_1_all", "database/extension"
     return [pytest.param(name, marks=[pytest.mark.exhaustive] * (name in repeats)) for name in suite]
 
 
@@ -105,13 +99,6 @@ class TestTypeScript:
         selected = os.environ.get("TYPESCRIPT_TESTS")
         command = f"node --test --test-reporter=spec {selected}" if selected else TYPESCRIPT[name]
         sh.run(f'cd "$TYPESCRIPT"; {command}', EDITION=name.partition("/")[0], expect="pass [1-9]")
-
-    @pytest.mark.one_version
-    @pytest.mark.parametrize("name", configurations(TYPESCRIPT_ON_NEWEST_NODE))
-    def test_newest_runtime(self, sh, database, name):
-        code = f'{USE_NEWEST_NODE}; cd "$TYPESCRIPT"; {TYPESCRIPT_ON_NEWEST_NODE[name]}'
-        # Node.js reports one passed test for a file in which no name matches.
-        sh.run(code, EDITION="sql_edition", expect=r"pass \d\d")
 
     @pytest.mark.package_lint
     def test_lint(self, sh):

@@ -117,7 +117,7 @@ test('an upload that was discarded before the adapter could keep it holds no con
   assert.equal(pool.idleCount, pool.totalCount);
 });
 
-test("a Request's clone is not collected, which would cancel the body in some releases of Node.js", async () => {
+test("the handler can read the body after the Request's clone has been collected", async () => {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc');
   for (const [mode, key] of [['transaction'], ['transaction', 'k'], ['attempt', 'k']]) {
@@ -128,10 +128,11 @@ test("a Request's clone is not collected, which would cancel the body in some re
     async function handler() {
       await transactionOf(request).query('SELECT 1');
       collect();
+      await transactionOf(request).query('SELECT 1'); // Finalizers run in a later turn.
       return Response.json([Boolean(clone.deref()), await request.text()]);
     }
     const response = await idempotency({ pool, mode, scope: randomUUID })(handler)(request);
-    assert.deepEqual(await response.json(), [true, 'text']);
+    assert.deepEqual(await response.json(), [false, 'text']);
   }
 });
 

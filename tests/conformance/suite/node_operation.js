@@ -2,15 +2,18 @@
 // POST /work in attempt mode waits for the advisory lock in the header X-Lock, with X-Early after it has responded, and
 // then creates an order. Each span is printed when it ends.
 import { createRequire } from 'node:module';
+import { context, trace } from '@opentelemetry/api';
+import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks';
 import { HttpInstrumentation } from '@opentelemetry/instrumentation-http';
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node';
+import { TracerProvider } from '@opentelemetry/sdk-trace';
 import { register } from 'prom-client';
 import { onOutcome } from '../../../examples/http/typescript/dist/observe.js';
 import { stopOnSigterm } from '../../../examples/http/typescript/dist/shutdown.js';
 
 const [framework, limitMs] = process.argv.slice(2);
 const onEnd = ({ attributes }) => console.log(JSON.stringify({ span: attributes }));
-new NodeTracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }).register();
+context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }));
 new HttpInstrumentation();
 createRequire(import.meta.url)('http'); // The instrumentation patches a module when it is required.
 

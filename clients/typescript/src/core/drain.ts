@@ -31,8 +31,8 @@ export async function drainAttempts(timeoutMs: number): Promise<number> {
   // In the next turn, a finished attempt has released its response, and its caller may have begun another.
   await nextTurn();
   while (running.size && performance.now() < end) {
-    let wake!: () => void;
-    const idle = new Promise<void>((resolve) => waiting.add((wake = resolve)));
+    const { promise: idle, resolve: wake } = Promise.withResolvers<void>();
+    waiting.add(wake);
     await within(Math.min(end - performance.now(), MAX_TIMER_MS), idle);
     waiting.delete(wake);
     await nextTurn();

@@ -2,18 +2,17 @@
 import { finished } from 'node:stream';
 import type { FastifyReply } from 'fastify';
 import { markEnded, wrap } from '../node/response.js';
-import { ignore } from '../support/warnings.js';
 
 /**
  * Makes a handler that awaits the reply wait for the real response to its error, although the reply appears sent. The
  * response's events do not show that response once the client has left, so this class also watches its methods.
  */
 export class AwaitedReply {
-  /** Reports that the error has its response. */
-  onResponse: () => void = ignore;
-
-  private readonly responded = new Promise<void>((resolve) => (this.onResponse = resolve));
+  private readonly responded = Promise.withResolvers<void>();
   private isResumed = false;
+
+  /** Reports that the error has its response. */
+  readonly onResponse = this.responded.resolve;
 
   constructor(
     private readonly reply: FastifyReply,
@@ -23,7 +22,7 @@ export class AwaitedReply {
     const then: typeof usual = (fulfilled, rejected) => {
       // An error handler may await the reply between `hijack` and `end`.
       if (this.isResumed && reply.sent) return usual(fulfilled, rejected);
-      const onClose = () => void this.responded.then(() => this.continueHandler(fulfilled));
+      const onClose = () => void this.responded.promise.then(() => this.continueHandler(fulfilled));
       if (hasClientLeft()) onClose();
       else finished(reply.raw, onClose);
     };

@@ -6,11 +6,11 @@ import type { HttpResponse } from './response.js';
 
 type Decoder = (body: Buffer, options: object, done: (error: Error | null, result: Buffer) => void) => void;
 
-const DECODERS = new Map<string, Decoder | undefined>([
+const DECODERS = new Map<string, Decoder>([
   ['gzip', zlib.gunzip],
   ['deflate', zlib.inflate],
   ['br', zlib.brotliDecompress],
-  ['zstd', (zlib as { zstdDecompress?: Decoder }).zstdDecompress], // Node.js 22.15 and later.
+  ['zstd', zlib.zstdDecompress],
 ]);
 const DESCRIBES_ENCODED_BODY = /^(content-(encoding|digest|md5)|(repr-)?digest|etag)$/;
 

@@ -6,7 +6,7 @@ import type { HeaderList, HttpResponse } from '../http/response.js';
 import { ignore } from '../support/warnings.js';
 import type { Exchange } from '../transaction/exchange.js';
 import type { Run } from '../transaction/run.js';
-import { cloneBody, read, webFingerprint } from './request.js';
+import { read, webFingerprint } from './request.js';
 import { toResponse } from './response.js';
 
 export abstract class WebExchange<Context extends object> implements Exchange<Context> {
@@ -38,7 +38,7 @@ export abstract class WebExchange<Context extends object> implements Exchange<Co
   async receiveBody(maxBytes: number): Promise<void> {
     const { raw } = this;
     if (raw.bodyUsed || Number(raw.headers.get('content-length')) > maxBytes || !raw.body || raw.body.locked) return;
-    await read(cloneBody(raw), maxBytes, ignore).catch((cause) => Promise.reject(incompleteError(cause)));
+    await read(raw.clone().body, maxBytes, ignore).catch((cause) => Promise.reject(incompleteError(cause)));
   }
 
   hasClientLeft(): boolean {

@@ -10,8 +10,8 @@ export const configure = (...values) => pool.query('SELECT idempotency.configure
 
 /** A promise that the test resolves with `open`. */
 export function gate() {
-  let open;
-  return Object.assign(new Promise((resolve) => (open = resolve)), { open });
+  const { promise, resolve } = Promise.withResolvers();
+  return Object.assign(promise, { open: resolve });
 }
 
 /** Returns the options of a route with a new scope, and functions that inspect its key "k". */

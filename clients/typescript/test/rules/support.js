@@ -31,6 +31,6 @@ export const untilReleased = () =>
 
 /** Returns a promise with a method that resolves it. */
 export function gate() {
-  let open;
-  return Object.assign(new Promise((resolve) => (open = resolve)), { open: (value) => open(value) });
+  const { promise, resolve } = Promise.withResolvers();
+  return Object.assign(promise, { open: resolve });
 }
