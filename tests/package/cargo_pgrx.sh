@@ -5,7 +5,7 @@ extension=$("$PG_CONFIG" --sharedir)/extension
 
 run_make uninstall
 setup_cargo_pgrx
-(cd "$SOURCE" && PGRX_HOME=$SOURCE/target/pgrx/$MAJOR "$PGRX_CARGO" pgrx install --release --pg-config "$PG_CONFIG")
+(cd "$SOURCE" && PGRX_HOME=$SOURCE/target/pgrx/$MAJOR cargo pgrx install --release --pg-config "$PG_CONFIG")
 check 'the extension works after cargo pgrx install' "$DEBITED_ONCE" "$(debit_on_new_server)"
 
 # Prints a file without comments, because 'cargo pgrx' adds its own.

@@ -12,4 +12,4 @@ if is_root; then
     chown "$SERVER_USER:" "$CLUSTER"
     options+=(--runas "$SERVER_USER")
 fi
-USER=$(id -un) CARGO_TARGET_DIR=$TARGET "$PGRX_CARGO" pgrx test "pg$MAJOR" "${options[@]}"
+USER=$(id -un) CARGO_TARGET_DIR=$TARGET cargo pgrx test "pg$MAJOR" "${options[@]}"

@@ -4,7 +4,7 @@
 clippy_extension() {
     need_component clippy
     pgrx_home "$MAJOR" "$PG_CONFIG"
-    "$PGRX_CARGO" clippy --quiet --locked --all-targets --no-default-features --features "pg$MAJOR" -- -D warnings
+    cargo clippy --quiet --locked --all-targets --no-default-features --features "pg$MAJOR" -- -D warnings
 }
 
 # clippy_program FOLDER: the programs share a target directory, because most of their dependencies are the same.

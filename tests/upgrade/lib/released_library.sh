@@ -26,7 +26,7 @@ released_library() {
         [ -e "$folder/source/scripts/$name.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
         pgrx_home "$MAJOR" "$PG_CONFIG"
-        logged "released-$1-$MAJOR" in_root "$PGRX_CARGO" rustc --lib --crate-type cdylib --locked \
+        logged "released-$1-$MAJOR" in_root cargo rustc --lib --crate-type cdylib --locked \
             --no-default-features --features "pg$MAJOR" --manifest-path "$folder/source/Cargo.toml" \
             --target-dir "$TARGET"
         cp "$TARGET/debug/lib$name.so" "$library"
