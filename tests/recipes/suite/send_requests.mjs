@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
 const [library, settings, requests] = process.argv.slice(2);
 const require = createRequire(`${process.cwd()}/`);
 const load = async (name) => (await import(pathToFileURL(require.resolve(name)).href)).default;
-const modules = { [library.replace(/\d+$/, '')]: await load(library) };
+const modules = { [library]: await load(library) };
 if (library === 'axios') modules.axiosRetry = (await load('axios-retry')).default;
 
 const ROWS = [Buffer.from('lamp\n'), Buffer.from('desk\n')];

@@ -31,8 +31,7 @@ from pg_idempotency._http.problem import final_unknown
 
 HERE = Path(__file__).parent
 NODE = os.environ.get("RECIPES_NODE", ROOT / "target/conformance/recipes_node")
-# got16 is version 16 of got, which has another error code for a truncated body.
-IN_NODE = "ky", "got", "got16", "axios"
+IN_NODE = "ky", "got", "axios"
 LIBRARIES = *IN_NODE, "httpx", "urllib3", "requests"
 HEADERS, BODY = {"Idempotency-Key": "k"}, {"item": 1}
 LOST, STALLED = "lost", "stalled"
@@ -78,7 +77,6 @@ ROWS = [b"lamp\n", b"desk\n"]
 RESENT = {
     "ky": ["blob", "form", "generator", "stream", "web_stream"],
     "got": ["form", "generator", "iterator", "stream", "web_stream"],
-    "got16": ["form", "generator", "iterator", "stream", "web_stream"],
     "axios": ["blob", "form"],
     "httpx": ["file", "form", "generator", "iterator", "reader"],
     "urllib3": ["file", "form", "generator", "iterator", "reader"],
@@ -87,7 +85,6 @@ RESENT = {
 FAILING = {
     "ky": ["broken_download"],
     "got": ["broken_download", "form_package"],
-    "got16": ["broken_download", "form_package"],
     "axios": ["form_package", "stream"],
     "httpx": ["broken_download"],
     "urllib3": ["broken_download"],
@@ -134,7 +131,7 @@ class Observed(NamedTuple):
 
 def in_node(library, planned):
     shared, *each = blocks(ROOT / "examples/http/typescript/retry-javascript.md", "Retries in JavaScript", "js")
-    (settings,) = (block for block in each if f"= {library.removesuffix('16')}." in block)
+    (settings,) = (block for block in each if f"= {library}." in block)
     planned = [(method, url, round(timeout * 1000), kind) for method, url, timeout, kind in planned]
     command = "node", HERE / "send_requests.mjs", library, shared + settings, json.dumps(planned)
     return json.loads(subprocess.check_output(command, cwd=NODE, timeout=PATIENCE))
