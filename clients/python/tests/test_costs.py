@@ -81,6 +81,23 @@ def test_async_consume_fails_if_a_waiting_task_aborts_its_transaction(uses_sqlal
     asyncio.run(main())
 
 
+@pytest.mark.usefixtures("database")
+def test_consume_in_run_sync_fails_if_a_waiting_task_aborts_its_transaction() -> None:
+    async def main() -> None:
+        tasks: list[asyncio.Task[object]] = []
+
+        def handle(synchronous: Any) -> None:
+            tasks.append(asyncio.create_task(connection.exec_driver_sql("SELECT 1 / 0")))
+            synchronous.exec_driver_sql("SELECT pg_sleep(0.02)")  # The task now waits for the connection.
+
+        async with create_async_engine(url(None, "psycopg"), poolclass=NullPool).connect() as connection:
+            with pytest.raises(Exception, match="current transaction is aborted"):
+                await connection.run_sync(consume, "orders", str(uuid4()), None, handle)
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    asyncio.run(main())
+
+
 def test_consume_fails_if_django_would_roll_back_silently(database: Database) -> None:
     with pytest.raises(django.db.transaction.TransactionManagementError):
         consume(django.db.connection, "orders", str(uuid4()), None, lambda connection: connection.set_rollback(True))

@@ -24,7 +24,7 @@ _LOOKAHEAD = 4
 _TOO_DEEP = b"\0"
 
 _SPACE = rb"[ \t\n\r]*+"
-# No group here has a possessive quantifier, because in Python 3.11.2 it keeps the text of a repetition that failed.
+# No group here has a possessive quantifier, because before Python 3.11.5 it keeps the text of a repetition that failed.
 _LITERAL = rb"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++|)(?:[eE][-+]?[0-9]++|)|true|false|null"
 # A string without escapes. Here and below, the bounds only keep each match short; longer input takes more steps.
 _PLAIN_STRING = rb'"[^"\\\0-\x1f]{0,256}+"'
