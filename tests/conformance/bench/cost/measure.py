@@ -21,7 +21,7 @@ FUNCTIONS, MODES = ["consume", "once", "attempt", "record"], ["transaction_mode"
 CALLS = {"python": [*FUNCTIONS, "fingerprint"], "typescript": FUNCTIONS, "rust": FUNCTIONS[:2] + FUNCTIONS[3:]}
 CALLS |= dict.fromkeys(["fastapi", "django", "express", "axum"], MODES)
 BY_HAND, PACKAGE = "by hand", "package"
-SMALL, TURNS = 1000, 10
+SMALL, LARGE, TURNS = 1000, 1_000_000, 10
 # Batches of 50 calls of each kind. V8 optimizes a function only after thousands of calls, and again for a new path.
 WARM_UP = {"typescript": 120, "express": 120}
 request = cache(shapes.request)
@@ -56,13 +56,6 @@ def prepare_keys(process, kind, count):
     return keys * count
 
 
-def run(process, kind, keys):
-    """Returns the CPU seconds of the calls."""
-    before = process.cpu_seconds()
-    assert process.call(keys) == (len(keys) if kind == "first" else 0)
-    return process.cpu_seconds() - before
-
-
 def compare(processes, kind, body):
     """Returns each process's CPU seconds per call, and its peak memory, for each round.
 
@@ -75,17 +68,23 @@ def compare(processes, kind, body):
         process.load(body)
         used[name] = prepare_keys(process, "replay", count)
     for _ in range(options.rounds):
-        seconds = dict.fromkeys(names, 0.0)
+        before = settled_cpu_seconds(processes)
         for process in processes.values():
             process.reset_peak_memory()
         for _ in range(turns):
             for name in names:
                 keys = used[name] if kind == "replay" else prepare_keys(processes[name], kind, count)
-                seconds[name] += run(processes[name], kind, keys)
+                assert processes[name].call(keys) == (count if kind == "first" else 0)
             names.rotate()
-        for name, process in processes.items():
-            results[name].append((seconds[name] / turns / count, process.peak_bytes()))
+        for name, seconds in settled_cpu_seconds(processes).items():
+            results[name].append(((seconds - before[name]) / turns / count, processes[name].peak_bytes()))
     return results
+
+
+def settled_cpu_seconds(processes):
+    """Includes the work that follows a response, such as a COMMIT in the background, or freeing the request."""
+    time.sleep(0.03)
+    return {name: process.cpu_seconds() for name, process in processes.items()}
 
 
 def round_trips(target, call, environment):
@@ -126,19 +125,18 @@ def print_header(*cells):
     print(f"\n| {' | '.join(cells)} |\n{'|---' * len(cells)}|")
 
 
-def print_costs(target, call):
+def print_costs(target, call, requests, warm_up):
+    """Measures each size and shape of `requests` in one set of processes."""
     with ExitStack() as running:
         processes = {name: running.enter_context(start(target, call, it)) for name, it in variants().items()}
         # The warm-up takes turns too, because a Node.js process that has been idle is slower for a long time.
-        for _, process, kind in product(range(WARM_UP.get(target, 1)), processes.values(), kinds(call)):
+        for _, process, kind in product(range(warm_up), processes.values(), kinds(call)):
             process.call(prepare_keys(process, kind, 50))
-        # A process may keep the memory of a larger request.
-        for size in sorted(options.sizes):
-            for shape, kind in product(options.shapes[:1] if size < SMALL else options.shapes, kinds(call)):
-                results = compare(processes, kind, request(shape, size))
-                seconds, peak = map(median, zip(*results[BY_HAND], strict=True))
-                cells = [f"{seconds * 1e6:,.0f}", *ratios(results, 0), f"{peak / 1e6:.0f}", *ratios(results, 1)]
-                print_row(target, call, f"{size:,}", shape, kind, *cells)
+        for (size, shape), kind in product(requests, kinds(call)):
+            results = compare(processes, kind, request(shape, size))
+            seconds, peak = map(median, zip(*results[BY_HAND], strict=True))
+            cells = [f"{seconds * 1e6:,.0f}", *ratios(results, 0), f"{peak / 1e6:.0f}", *ratios(results, 1)]
+            print_row(target, call, f"{size:,}", shape, kind, *cells)
     with psycopg.connect() as connection:
         connection.execute("TRUNCATE idempotency.idempotency_record, idempotency.idempotency_attempt_history")
 
@@ -158,8 +156,13 @@ selected = [(target, call) for target in options.targets for call in CALLS[targe
 print(f"Median and range of {options.rounds} rounds. The packages' columns are relative to the hand-written code.")
 cpu, memory = ([f"{metric}, {name}" for name in packages] for metric in ("CPU", "Memory"))
 print_header("Target", "Call", "Bytes", "Shape", "Kind", "CPU by hand, µs", *cpu, "Memory by hand, MB", *memory)
+requests = [(size, shape) for size in sorted(options.sizes) for shape in options.shapes[: 1 if size < SMALL else None]]
 for target, call in selected:
-    print_costs(target, call)
+    if smaller := [(size, shape) for size, shape in requests if size < LARGE]:
+        print_costs(target, call, smaller, WARM_UP.get(target, 1))
+    # A process keeps some of a large request's memory, which would count for the next shape.
+    for each in requests[len(smaller) :]:
+        print_costs(target, call, [each], warm_up=1)
 print_header("Target", "Call", *(f"Round trips, {name}: first call, replay" for name in variants()))
 for target, call in selected:
     if call != "fingerprint":
