@@ -167,6 +167,20 @@ test('express: a stream that ends because it polls the socket is not stored', as
   await assertWithheld(route);
 });
 
+for (const framework of FRAMEWORKS.filter((name) => name === 'express' || name === 'fastify')) {
+  test(`${framework}: a stream that the signal of Node's request ends is not stored`, async () => {
+    const endAtSignal = (request, body) => (request.raw ?? request).signal.addEventListener('abort', () => body.end());
+    await assertWithheld(await leaveStream(framework, {}, endAtSignal));
+  });
+
+  test(`${framework}: a stream that ends because it first reads that signal later is not stored`, async () => {
+    let raw;
+    const route = await leaveStream(framework, {}, (request) => void (raw = request.raw ?? request));
+    if (raw.signal.aborted) route.body.end();
+    await assertWithheld(route);
+  });
+}
+
 for (const protocol of ['HTTP/1.1', 'HTTP/2']) {
   test(`${protocol}: a stream that ends because the request is aborted is not stored`, async () => {
     const route = newScope();
