@@ -71,11 +71,7 @@ pub fn permit(
                 }
             }
     });
-    if allowed {
-        Ok(())
-    } else {
-        Err(Error::Scope)
-    }
+    if allowed { Ok(()) } else { Err(Error::Scope) }
 }
 
 pub fn permits_all(grants: &[Grant], access: Access) -> bool {

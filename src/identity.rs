@@ -8,7 +8,7 @@ mod tests;
 use crate::error::{Error, Result};
 use crate::limits::MAX_NAME_BYTES;
 use crate::pg::probe::MAX_KEY_COLUMNS;
-use crate::value::{write_uuid, Text, Value};
+use crate::value::{Text, Value, write_uuid};
 use core::fmt;
 use std::io::Write;
 

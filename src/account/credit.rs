@@ -4,7 +4,7 @@ use crate::account::{filter_positive, update_balance};
 use crate::balance::Direction;
 use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
-use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
+use crate::once::{Effect, KeyedCall, OnceResult, arguments, once, permission};
 use crate::pg::call::FunctionCall;
 use crate::record::{IncomingRequest, RecordResult};
 use crate::store::Store;

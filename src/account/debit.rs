@@ -7,11 +7,11 @@ use crate::error::{Error, Result};
 use crate::identity::{self, Identity, Operation, RecordTable};
 use crate::limits::DEFAULT_KEY_BYTES;
 use crate::once::outcome_row::to_datum;
-use crate::once::{arguments, once, permission, Effect, KeyedCall, OnceResult};
+use crate::once::{Effect, KeyedCall, OnceResult, arguments, once, permission};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
 use crate::record::{
-    EffectOutput, IncomingRequest, Outcome, RecordResult, RecordState, ReportedState, DEBIT_STATUS,
+    DEBIT_STATUS, EffectOutput, IncomingRequest, Outcome, RecordResult, RecordState, ReportedState,
 };
 use crate::store::Store;
 use crate::value::{Json, Text, Value};

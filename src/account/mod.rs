@@ -32,7 +32,7 @@ fn update_balance(
         match store.balance(account_id)? {
             None => return Err(store.account_not_found(table, account_id)),
             Some(balance) if direction.apply(balance, amount)?.is_none() => {
-                return Err(Error::InsufficientBalance)
+                return Err(Error::InsufficientBalance);
             }
             Some(_) => {}
         }

@@ -3,9 +3,9 @@
 use crate::attempt::change::{AttemptStore, Change};
 use crate::attempt::state_machine::AttemptState;
 use crate::error::{Error, Result};
+use crate::once::MAX_TRIES;
 use crate::once::arguments::CheckedRequest;
 use crate::once::result::performed_outcome;
-use crate::once::MAX_TRIES;
 use crate::record::{AttemptEvent, Outcome, RecordResult, RecordState, ReportedState};
 use crate::store::{Deadline, Store};
 

@@ -1,9 +1,9 @@
 //! `begin_attempt`: starts an attempt or takes over one that was released or whose lease has expired. The caller that
 //! acquires it, the worker, then calls an external provider, with the provider key as its idempotency key.
 
-use crate::attempt::change::{set_current, AttemptStore, Change};
+use crate::attempt::change::{AttemptStore, Change, set_current};
 use crate::attempt::checks;
-use crate::attempt::report::{to_datum, AttemptReport};
+use crate::attempt::report::{AttemptReport, to_datum};
 use crate::attempt::state_machine::{AttemptState, BeginDecision};
 use crate::attempt::this_transaction;
 use crate::contract::Contract;
@@ -11,13 +11,13 @@ use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
 use crate::once::arguments::{self, CheckedRequest};
-use crate::once::{count, first_call, KeyedCall, MAX_TRIES};
+use crate::once::{KeyedCall, MAX_TRIES, count, first_call};
 use crate::pg::call::FunctionCall;
 use crate::pg::{jsonb, random, transaction};
 use crate::record::{
-    replay, AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, EffectOutput,
-    FencingToken, Outcome, Record, RecordResult, RecordState, ReplayVerdict, ReportedState,
-    StoredRequest,
+    AttemptDetails, AttemptEvent, AttemptRecord, AttemptSummary, EffectOutput, FencingToken,
+    Outcome, Record, RecordResult, RecordState, ReplayVerdict, ReportedState, StoredRequest,
+    replay,
 };
 use crate::store::{Deadline, NewRecord};
 use crate::value::{Json, Text};

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
 use crate::once::replay::{self, Durability};
-use crate::once::{result, unfinished, MAX_TRIES};
+use crate::once::{MAX_TRIES, result, unfinished};
 use crate::pg::memory::Memory;
 use crate::pg::{transaction, waiting};
 use crate::record::{

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
 use crate::limits::MAX_NOTE_BYTES;
-use crate::once::arguments::{open_request_with, CheckedRequest};
+use crate::once::arguments::{CheckedRequest, open_request_with};
 use crate::pg::call::FunctionCall;
 use crate::value::Text;
 

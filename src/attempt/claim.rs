@@ -3,19 +3,19 @@
 
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
-use crate::attempt::report::{columns, AttemptReport};
+use crate::attempt::report::{AttemptReport, columns};
 use crate::attempt::state_machine::BeginDecision;
 use crate::contract::Contract;
 use crate::error::{Error, Result};
-use crate::grant::{permit, Access, Scopes};
+use crate::grant::{Access, Scopes, permit};
 use crate::identity::{self, Identity, Operation};
 use crate::limits::MAX_CLAIMED;
 use crate::once::arguments;
 use crate::pg::call::FunctionCall;
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::{random, setting, transaction};
 use crate::store::grants::CallerGrants;
-use crate::store::{contracts, StaleAttemptQuery, Store};
+use crate::store::{StaleAttemptQuery, Store, contracts};
 use crate::value::Text;
 use pgrx::pg_sys::Datum;
 use std::rc::Rc;

@@ -2,7 +2,7 @@
 
 use crate::attempt::change::AttemptStore;
 use crate::attempt::checks;
-use crate::attempt::report::{columns, AttemptReport};
+use crate::attempt::report::{AttemptReport, columns};
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::once::arguments::CheckedRequest;

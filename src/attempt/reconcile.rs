@@ -1,8 +1,8 @@
 //! `reconcile_attempt`: an operator records a verdict on an attempt whose outcome is unknown.
 
-use crate::attempt::change::{released_outcome, replay_finished, AttemptStore, Change, Decision};
+use crate::attempt::change::{AttemptStore, Change, Decision, released_outcome, replay_finished};
 use crate::attempt::checks;
-use crate::attempt::report::{to_datum, AttemptReport};
+use crate::attempt::report::{AttemptReport, to_datum};
 use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;

@@ -8,8 +8,8 @@ use crate::once::arguments::CheckedRequest;
 use crate::once::outcome_row;
 use crate::pg::call::FunctionCall;
 use crate::record::{
-    AttemptDetails, AttemptRecord, EffectOutput, Lease, Outcome, RecordState, ReportedState,
-    StoredRequest, RELEASED_LEASE,
+    AttemptDetails, AttemptRecord, EffectOutput, Lease, Outcome, RELEASED_LEASE, RecordState,
+    ReportedState, StoredRequest,
 };
 use crate::value::{Json, Text, Value};
 use pgrx::pg_sys::Datum;

@@ -10,7 +10,7 @@
 use crate::attempt::history::History;
 use crate::error::{Error, Result};
 use crate::record::{
-    AttemptEvent, AttemptRecord, FencingToken, Lease, RecordState, RELEASED_LEASE,
+    AttemptEvent, AttemptRecord, FencingToken, Lease, RELEASED_LEASE, RecordState,
 };
 
 /// The fields of an attempt that transitions read and change.

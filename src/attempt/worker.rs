@@ -3,11 +3,11 @@
 //! repeatable if its contract declares that the provider deduplicates requests.
 
 use crate::attempt::change::{
-    released_outcome, replay_finished, set_current, AttemptStore, Change, Decision,
+    AttemptStore, Change, Decision, released_outcome, replay_finished, set_current,
 };
 use crate::attempt::checks;
 use crate::attempt::history::History;
-use crate::attempt::report::{to_datum, AttemptReport};
+use crate::attempt::report::{AttemptReport, to_datum};
 use crate::attempt::state_machine::{AttemptState, Transition};
 use crate::error::{Error, Result};
 use crate::grant::Access;

@@ -150,9 +150,11 @@ mod tests {
 
     #[test]
     fn a_plain_comparison_stores_no_rules() {
-        assert!(Comparison::default()
-            .to_column(StorageMode::Whole, parse("{}"), &[])
-            .is_none());
+        assert!(
+            Comparison::default()
+                .to_column(StorageMode::Whole, parse("{}"), &[])
+                .is_none()
+        );
     }
 
     #[test]

@@ -6,6 +6,8 @@ use crate::pg::jsonb::Node;
 use crate::pg::memory::allocator;
 use sha2::{Digest, Sha256};
 
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+
 /// The children of a container that remain to be hashed.
 enum Remaining<'a> {
     Elements(Box<Children<'a>>),
@@ -35,7 +37,11 @@ pub fn compute(value: View<'_>, identity: &[&[u8]]) -> String {
             None => drop(stack.pop()),
         }
     }
-    format!("{:x}", hash.finalize())
+    let digest = hash.finalize();
+    let digits = digest.iter().flat_map(|byte| [byte >> 4, byte & 0xF]);
+    digits
+        .map(|digit| char::from(HEX_DIGITS[usize::from(digit)]))
+        .collect()
 }
 
 /// Hashes a scalar, or hashes a container's length and adds it to `stack`. A one-byte tag identifies the JSON type.

@@ -1,7 +1,7 @@
 //! Compares, digests and redacts `jsonb` values in their binary form.
 
 pub use comparison_rules::Comparison;
-pub use differences::{describe, differences, Difference};
+pub use differences::{Difference, describe, differences};
 pub use path::Paths;
 pub use same_request::{RecordedComparison, RecordedRequest};
 pub use storage::StorageMode;

@@ -2,7 +2,7 @@
 //! of the current contract is sufficient. Loosening a contract therefore also admits retries that were rejected before.
 
 use crate::json::comparison_rules::{Comparison, ComparisonColumn, ComparisonRules};
-use crate::json::differences::{differences, Difference};
+use crate::json::differences::{Difference, differences};
 use crate::json::digest;
 use crate::json::path::Path;
 use crate::json::structures::deserialize;
@@ -136,10 +136,10 @@ impl<'a> RecordedRequest<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::StorageMode::{Digest, Redacted, Whole};
     use crate::json::storage::StorageMode;
     use crate::json::structures::with_member;
     use crate::json::tests::parse;
-    use crate::json::StorageMode::{Digest, Redacted, Whole};
     use crate::pg::jsonb::OwnedJson;
 
     fn comparison(ignored: &[&str], defaults: Option<&str>) -> Comparison {

@@ -5,12 +5,12 @@
 //! [`with_member`] and read it with `Node::member`.
 
 use crate::json::view::{Defaults, View};
-use crate::pg::jsonb::{key_order, Node, OwnedJson, Writer};
+use crate::pg::jsonb::{Node, OwnedJson, Writer, key_order};
 use crate::pg::memory::allocator;
 use crate::pg::numeric::{self, Numeric};
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
-use serde::{forward_to_deserialize_any, Deserialize, Serialize};
+use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 use serde_json::Value;
 
 pub fn deserialize<'de, T: Deserialize<'de>>(node: Node<'de>) -> Result<T, Error> {
@@ -71,11 +71,13 @@ fn write(value: &Value, writer: &mut Writer<'_>) {
 /// Iterates over nested arrays as one list, like `unnest`, because a contract's `text[]` can be multidimensional.
 fn flattened(array: Node<'_>) -> impl Iterator<Item = NodeDeserializer<'_>> {
     let mut stack = vec![array.children()];
-    core::iter::from_fn(move || loop {
-        match stack.last_mut()?.next() {
-            Some((_, inner @ Node::Array(_))) => allocator::push(&mut stack, inner.children()),
-            Some((_, element)) => return Some(NodeDeserializer(element)),
-            None => stack.truncate(stack.len() - 1),
+    core::iter::from_fn(move || {
+        loop {
+            match stack.last_mut()?.next() {
+                Some((_, inner @ Node::Array(_))) => allocator::push(&mut stack, inner.children()),
+                Some((_, element)) => return Some(NodeDeserializer(element)),
+                None => stack.truncate(stack.len() - 1),
+            }
         }
     })
 }

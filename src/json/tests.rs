@@ -5,7 +5,7 @@ use crate::json::path::{Path, Paths};
 use crate::json::structures::serialize;
 use crate::json::view::{Defaults, View};
 use crate::pg::jsonb::{Node, OwnedJson};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 /// Leaks the value, so that tests need not keep it alive.
 fn leak(json: OwnedJson) -> Node<'static> {

@@ -5,7 +5,7 @@
 
 use crate::json::defaults;
 use crate::json::path::{Branch, Paths, WILDCARD};
-use crate::pg::jsonb::{self, key_order, Node, OwnedJson, Writer};
+use crate::pg::jsonb::{self, Node, OwnedJson, Writer, key_order};
 use crate::pg::memory::allocator;
 use core::cmp::Ordering;
 use core::iter::{Enumerate, Peekable};

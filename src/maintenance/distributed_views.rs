@@ -6,8 +6,8 @@ use crate::identity;
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
 use crate::pg::{arrays, setting, srf};
-use crate::store::grants::CallerGrants;
 use crate::store::Store;
+use crate::store::grants::CallerGrants;
 use crate::value::{Text, Value};
 use pgrx::pg_sys::Datum;
 

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::pg::call::FunctionCall;
-use crate::store::{access_path, Store};
+use crate::store::{Store, access_path};
 use crate::value::Value;
 use pgrx::pg_sys::Datum;
 

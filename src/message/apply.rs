@@ -4,13 +4,13 @@
 use crate::error::{Error, Result};
 use crate::identity::{Identity, Operation};
 use crate::message::batch::{Delivery, MessageBatch};
-use crate::message::decide::{decide_many, DecidedBatch, MessageDecision};
-use crate::message::failure::{is_internal_error, is_server_error, FailureSearch};
+use crate::message::decide::{DecidedBatch, MessageDecision, decide_many};
+use crate::message::failure::{FailureSearch, is_internal_error, is_server_error};
 use crate::once::count;
 use crate::once::unfinished::{self, ReservationKind};
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};
 use crate::pg::errors::RaisedError;
-use crate::pg::memory::{self, allocator, Memory};
+use crate::pg::memory::{self, Memory, allocator};
 use crate::pg::{arrays, subtransaction, transaction};
 use crate::record::RecordState;
 use crate::store::{Deadline, Store};

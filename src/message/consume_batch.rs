@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::identity;
-use crate::message::apply::{apply, MessageOutcome, OnError};
+use crate::message::apply::{MessageOutcome, OnError, apply};
 use crate::message::batch::{self, Delivery};
 use crate::once::arguments;
 use crate::pg::call::FunctionCall;

@@ -1,11 +1,11 @@
 //! Decides which deliveries of a batch are new. A delivery is one element of the batch; several can have the same ID.
 
-use crate::error::{Error, Result, INVALID_ARGUMENT};
+use crate::error::{Error, INVALID_ARGUMENT, Result};
 use crate::identity::{Identity, Operation};
-use crate::message::batch::{incoming_request, Delivery, MessageBatch};
-use crate::message::reserve::{reserve_batch, ReservedBatch};
+use crate::message::batch::{Delivery, MessageBatch, incoming_request};
+use crate::message::reserve::{ReservedBatch, reserve_batch};
 use crate::once::count;
-use crate::once::replay::{wait_until_durable, Durability};
+use crate::once::replay::{Durability, wait_until_durable};
 use crate::pg::memory::allocator;
 use crate::record::{self, RecordState, ReplayVerdict, StoredComparison};
 use crate::store::{Deadline, Store};

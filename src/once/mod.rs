@@ -11,4 +11,4 @@ pub mod result;
 pub mod unfinished;
 pub mod visibility;
 
-pub use perform::{once, reserve, Effect, KeyedCall, OnceResult, Reservation, MAX_TRIES};
+pub use perform::{Effect, KeyedCall, MAX_TRIES, OnceResult, Reservation, once, reserve};

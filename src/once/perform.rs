@@ -7,11 +7,11 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::identity::Identity;
 use crate::once::arguments::CheckedRequest;
-use crate::once::replay::{wait_until_durable, Durability};
+use crate::once::replay::{Durability, wait_until_durable};
 use crate::once::unfinished::{self, ReservationKind};
 use crate::once::{count, first_call, visibility};
 use crate::pg::transaction;
-use crate::record::{replay, IncomingRequest, Outcome, Record, RecordResult, ReplayVerdict};
+use crate::record::{IncomingRequest, Outcome, Record, RecordResult, ReplayVerdict, replay};
 use crate::store::{Deadline, NewRecord, Store, Wait};
 use std::rc::Rc;
 

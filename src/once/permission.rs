@@ -7,7 +7,7 @@ use crate::identity::{Operation, RecordTable};
 use crate::pg::call::FunctionCall;
 use crate::pg::setting;
 use crate::store::grants::CallerGrants;
-use crate::store::{contracts, Store};
+use crate::store::{Store, contracts};
 use crate::value::Text;
 use std::rc::Rc;
 

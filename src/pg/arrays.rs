@@ -1,6 +1,6 @@
 //! Converts between Rust values and the array types `text[]`, `jsonb[]` and `bigint[]`.
 
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::values;
 use crate::value::{Array, Json, List, Text, Value};
 use core::ffi::c_char;

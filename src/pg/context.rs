@@ -2,7 +2,7 @@
 //! row of a set-based statement has failed.
 
 use crate::limits::MAX_SHOWN_CHARACTERS;
-use crate::value::{write_uuid, Value};
+use crate::value::{Value, write_uuid};
 use core::cell::Cell;
 use core::ffi::{c_char, c_int, c_void};
 use pgrx::pg_sys;

@@ -13,7 +13,7 @@ use core::cell::Cell;
 use core::ffi::c_char;
 use core::slice;
 use pgrx::pg_sys::{self, CmdType, Oid, QueryDesc, ResultRelInfo, SysCacheIdentifier, Trigger};
-use pgrx::{pg_guard, FromDatum};
+use pgrx::{FromDatum, pg_guard};
 use std::collections::BTreeSet;
 
 thread_local! {
@@ -181,7 +181,9 @@ fn rejection_error(triggers: &[DeferrableTrigger], caller_outranks_owner: bool) 
         let fix =
             |function| format!(" ALTER FUNCTION {function} SET search_path = pg_catalog, pg_temp;");
         let statements: String = functions.into_iter().map(fix).collect();
-        format!("Schema-qualify the names in the trigger function, and set its search_path:{statements}")
+        format!(
+            "Schema-qualify the names in the trigger function, and set its search_path:{statements}"
+        )
     };
     let detail = if caller_outranks_owner {
         "The caller has privileges that the table owner lacks, so the owner's triggers must not run after the call."

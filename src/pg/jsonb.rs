@@ -6,13 +6,13 @@ pub mod text_size;
 mod text_size_tests;
 mod write;
 
-pub use read::{key_order, Children, Node};
+pub use read::{Children, Node, key_order};
 pub use write::{OwnedJson, Writer};
 
 use crate::pg::errors::{self, ErrorReport};
 use crate::pg::memory::Memory;
 use crate::pg::unguarded;
-use crate::value::{varlena_header, Json, VARLENA_HEADER};
+use crate::value::{Json, VARLENA_HEADER, varlena_header};
 use pgrx::pg_sys;
 
 /// Builds the object `{"name": number}`.

@@ -5,7 +5,7 @@ pub mod allocator;
 mod error_copy;
 
 use crate::pg::{unguarded, values};
-use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};
+use crate::value::{Array, ColumnType, Json, Text, VARLENA_HEADER, Value};
 use core::marker::PhantomData;
 use pgrx::pg_sys::{self, Datum};
 

@@ -2,7 +2,7 @@
 //!
 //! JSON has only finite numbers, but the SQL/JSON functions can put NaN or an infinity into a `jsonb`.
 
-use crate::value::{varlena_header, VARLENA_HEADER};
+use crate::value::{VARLENA_HEADER, varlena_header};
 
 /// The bits of the first word that identify the format.
 const FORMAT_MASK: u16 = 0xC000;
@@ -181,8 +181,8 @@ pub fn encode(text: &str) -> Vec<u8> {
 #[cfg(any(test, feature = "pg_test"))]
 pub mod tests {
     use super::*;
-    use crate::value::tests::json_of_numeric;
     use crate::value::Json;
+    use crate::value::tests::json_of_numeric;
 
     /// A `jsonb` number for tests without a server.
     pub fn json_number(number: i64) -> Json<'static> {

@@ -5,7 +5,7 @@ use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
 use crate::pg::{compat, syscache};
 use core::cell::Cell;
-use core::ffi::{c_void, CStr};
+use core::ffi::{CStr, c_void};
 use core::hash::{BuildHasher, BuildHasherDefault, Hash};
 use core::iter::successors;
 use core::ptr::{self, null_mut};

@@ -7,7 +7,7 @@ use core::cell::{Cell, OnceCell};
 use pgrx::pg_sys;
 use std::time::{Duration, Instant};
 
-pub use segment::{reserve, Words};
+pub use segment::{Words, reserve};
 
 /// How long to wait before retrying a failed allocation of the segment, which is too expensive to repeat on every call.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

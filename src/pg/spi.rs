@@ -1,6 +1,6 @@
 //! SPI connections and saved plans.
 
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::{extension, setting, values};
 use crate::value::{ColumnType, Row, Value};
 use core::cell::Cell;

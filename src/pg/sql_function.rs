@@ -16,14 +16,14 @@ macro_rules! sql_functions {
     ($($symbol:ident($($argument:ident),*) = $body:path;)*) => {
         $(#[allow(unsafe_code)]
         const _: () = {
-            #[export_name = concat!("pg_finfo_", stringify!($symbol))]
+            #[unsafe(export_name = concat!("pg_finfo_", stringify!($symbol)))]
             extern "C" fn info() -> &'static pgrx::pg_sys::Pg_finfo_record {
                 const VERSION_1: pgrx::pg_sys::Pg_finfo_record =
                     pgrx::pg_sys::Pg_finfo_record { api_version: 1 };
                 &VERSION_1
             }
 
-            #[export_name = stringify!($symbol)]
+            #[unsafe(export_name = stringify!($symbol))]
             extern "C-unwind" fn sql_function(
                 fcinfo: pgrx::pg_sys::FunctionCallInfo,
             ) -> pgrx::pg_sys::Datum {

@@ -4,7 +4,7 @@ use crate::pg::errors::RaisedError;
 use core::panic::AssertUnwindSafe;
 use core::ptr::null;
 use pgrx::pg_sys::panic::CaughtError;
-use pgrx::{pg_sys, PgTryBuilder};
+use pgrx::{PgTryBuilder, pg_sys};
 
 /// An open subtransaction, with the memory context and resource owner to restore at its end.
 #[derive(Clone, Copy)]

@@ -5,10 +5,10 @@ mod precommit;
 pub use precommit::run_check_first;
 
 use crate::pg::errors::{self, ErrorReport};
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::{citus, compat, setting, unguarded};
 use core::cell::Cell;
-use core::ffi::{c_void, CStr};
+use core::ffi::{CStr, c_void};
 use core::ptr::null_mut;
 use pgrx::pg_sys::{self, SubXactEvent, XactEvent};
 

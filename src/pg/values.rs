@@ -1,6 +1,6 @@
 //! Conversions between PostgreSQL datums and values.
 
-use crate::value::{Array, ColumnType, Json, Text, Value, VARLENA_HEADER};
+use crate::value::{Array, ColumnType, Json, Text, VARLENA_HEADER, Value};
 use pgrx::pg_sys::{self, Datum};
 
 /// The bytes of an untoasted varlena, including its header.

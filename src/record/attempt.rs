@@ -4,7 +4,7 @@
 use crate::identity::RecordTable;
 use crate::limits::STORED_LEASE_DAYS;
 use crate::record::state::RecordState;
-use crate::record::{as_json, as_text, or_null, Record, RecordResult};
+use crate::record::{Record, RecordResult, as_json, as_text, or_null};
 use crate::value::{Json, Row, Text, Value};
 
 /// The longest lease that any release has granted, in microseconds.
@@ -82,8 +82,13 @@ impl<'a> AttemptRecord<'a> {
     /// data, provider key and `xmin`. Returns `None` if the row has a different shape.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
         let (record_columns, last_columns) = row.split_last_chunk::<5>()?;
-        let &[token, recovery_point, recovery_data, provider_key, Value::Bigint(xmin)] =
-            last_columns
+        let &[
+            token,
+            recovery_point,
+            recovery_data,
+            provider_key,
+            Value::Bigint(xmin),
+        ] = last_columns
         else {
             return None;
         };
@@ -217,8 +222,14 @@ pub struct HistoryEntry<'a> {
 impl<'a> HistoryEntry<'a> {
     /// Decodes a history row. Returns `None` for a malformed row, or for an event that only a later version knows.
     pub fn read(row: &[Value<'a>]) -> Option<Self> {
-        let &[Value::Text(event), Value::Int(number), token, note, Value::Timestamp(happened_at), id] =
-            row
+        let &[
+            Value::Text(event),
+            Value::Int(number),
+            token,
+            note,
+            Value::Timestamp(happened_at),
+            id,
+        ] = row
         else {
             return None;
         };
@@ -250,7 +261,7 @@ impl Record<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{request_columns, result_columns, StoredRequest};
+    use crate::record::{StoredRequest, request_columns, result_columns};
     use crate::value::tests::text;
 
     const TOKEN: FencingToken = [3; 16];

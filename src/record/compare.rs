@@ -7,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::json::{self, Difference, RecordedComparison, RecordedRequest, View};
 use crate::limits::MAX_DIFFERENCES;
 use crate::pg::jsonb::{self, Node};
-use crate::record::request::IncomingRequest;
 use crate::record::StoredRequest;
+use crate::record::request::IncomingRequest;
 use crate::value::Json;
 use core::cell::OnceCell;
 

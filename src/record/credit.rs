@@ -4,7 +4,7 @@
 //! zero marks a tombstone, which remains of a purged or erased credit so that its ID cannot be used again.
 
 use crate::record::state::RecordState;
-use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};
+use crate::record::{EffectOutput, Record, StoredRequest, as_json, as_timestamp, or_null};
 use crate::value::{Row, Value};
 
 const TOMBSTONE_AMOUNT: i64 = 0;

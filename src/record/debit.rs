@@ -8,7 +8,7 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{as_json, as_timestamp, EffectOutput, Record, RecordResult, StoredRequest};
+use crate::record::{EffectOutput, Record, RecordResult, StoredRequest, as_json, as_timestamp};
 use crate::value::{Json, Row, Value};
 
 /// The HTTP status reported for a successful debit. It equals the default status of `run_once`.

@@ -5,7 +5,7 @@
 
 use crate::pg::jsonb::is_null;
 use crate::record::state::RecordState;
-use crate::record::{as_json, as_timestamp, or_null, EffectOutput, Record, StoredRequest};
+use crate::record::{EffectOutput, Record, StoredRequest, as_json, as_timestamp, or_null};
 use crate::value::{Json, Row, Value};
 
 /// Decodes a row of `accepted_message`, whose JSON nulls encode the state. Returns `None` for a malformed row.

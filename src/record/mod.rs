@@ -19,8 +19,8 @@ pub use attempt::*;
 pub use compare::StoredComparison;
 pub use debit::DEBIT_STATUS;
 pub use outcome::{Outcome, ReportedState};
-pub use replay::{replay, replay_one_of_many, ReplayVerdict};
-pub use request::{stored_refusal, stored_response, IncomingRequest};
+pub use replay::{ReplayVerdict, replay, replay_one_of_many};
+pub use request::{IncomingRequest, stored_refusal, stored_response};
 pub use state::RecordState;
 
 use crate::identity::RecordTable;

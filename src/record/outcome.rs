@@ -106,8 +106,8 @@ impl<'a> Outcome<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
     use crate::record::StoredRequest;
+    use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
 
     fn attempt_record(state: RecordState, lease_until: Option<i64>) -> Record<'static> {
         Record {

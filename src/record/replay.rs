@@ -2,12 +2,12 @@
 
 use crate::error::{Error, Result};
 use crate::json::{self, Difference};
+use crate::record::Record;
 use crate::record::attempt::Lease;
 use crate::record::compare::StoredComparison;
 use crate::record::outcome::Outcome;
 use crate::record::request::IncomingRequest;
 use crate::record::state::RecordState;
-use crate::record::Record;
 
 /// The result of checking a call against the existing record of its key.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ fn decide<'a>(
         // A call that passes no request, such as `abandon_request`, returns the state `abandoned` or `gone` instead of
         // raising an error.
         (RecordState::Abandoned | RecordState::Gone, IncomingRequest::Nothing) => {
-            return ReplayVerdict::Replay(Outcome::from_record(record))
+            return ReplayVerdict::Replay(Outcome::from_record(record));
         }
         // Abandoned records and tombstones store no request, so there is nothing to compare.
         (RecordState::Abandoned, _) => return ReplayVerdict::Abandoned,

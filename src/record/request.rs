@@ -6,22 +6,35 @@
 
 use crate::contract::Contract;
 use crate::json::storage::StoredDigest;
-use crate::json::{digest, serialize, storage, Paths, StorageMode, View};
+use crate::json::{Paths, StorageMode, View, digest, serialize, storage};
 use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;
 use crate::record::attempt::AttemptSummary;
 use crate::record::state::RecordState;
 use crate::record::{
-    as_json, as_text, as_timestamp, or_null, EffectOutput, Record, RecordResult, Refusal,
-    StoredRequest,
+    EffectOutput, Record, RecordResult, Refusal, StoredRequest, as_json, as_text, as_timestamp,
+    or_null,
 };
 use crate::value::{Json, Row, Text, Value};
 use std::rc::Rc;
 
 /// Decodes a row of `idempotency_record`. Returns `None` for a malformed row or an unknown state.
 pub fn read<'a>(row: &[Value<'a>]) -> Option<Record<'a>> {
-    let &[request, comparison, Value::Text(state), response, http_status, sqlstate, message, detail, hint, completed_at, attempt, lease_until, created_at] =
-        row
+    let &[
+        request,
+        comparison,
+        Value::Text(state),
+        response,
+        http_status,
+        sqlstate,
+        message,
+        detail,
+        hint,
+        completed_at,
+        attempt,
+        lease_until,
+        created_at,
+    ] = row
     else {
         return None;
     };

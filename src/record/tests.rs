@@ -9,12 +9,12 @@ mod tests {
     use crate::record::attempt::{AttemptSummary, RELEASED_LEASE};
     use crate::record::compare::StoredComparison;
     use crate::record::outcome::ReportedState;
-    use crate::record::replay::{replay, ReplayVerdict};
+    use crate::record::replay::{ReplayVerdict, replay};
     use crate::record::request::IncomingRequest;
     use crate::record::state::RecordState;
     use crate::record::{
-        read, request_columns, result_columns, EffectOutput, Record, RecordResult, Refusal,
-        StoredRequest,
+        EffectOutput, Record, RecordResult, Refusal, StoredRequest, read, request_columns,
+        result_columns,
     };
     use crate::value::tests::text;
     use crate::value::{Json, Value};

@@ -8,7 +8,7 @@ use crate::once::arguments::{self, CheckedRequest};
 use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
 use crate::once::result::performed_outcome;
-use crate::once::{unfinished, KeyedCall, Reservation};
+use crate::once::{KeyedCall, Reservation, unfinished};
 use crate::pg::call::FunctionCall;
 use crate::pg::{citus, transaction};
 use crate::record::{IncomingRequest, Outcome, RecordResult, RecordState};

@@ -4,7 +4,7 @@
 use crate::error::{Error, Result};
 use crate::once::arguments::{self, CheckedRequest};
 use crate::once::result::{finished_result, performed_outcome, to_stored};
-use crate::once::{count, Effect};
+use crate::once::{Effect, count};
 use crate::pg::errors::RaisedError;
 use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;

@@ -1,6 +1,6 @@
 //! The helper that the SQL function `import_requests` calls to validate and encode each imported request.
 
-use crate::error::{Error, Result, INVALID_ARGUMENT, TRANSIENT_STATUS};
+use crate::error::{Error, INVALID_ARGUMENT, Result, TRANSIENT_STATUS};
 use crate::identity;
 use crate::once::{arguments, first_call};
 use crate::pg::call::FunctionCall;

@@ -7,7 +7,7 @@ use crate::once::outcome_row::to_datum;
 use crate::once::replay::Durability;
 use crate::once::result::{self, finished_result, is_finished_as, performed_outcome};
 use crate::once::unfinished::{self, ReservationKind};
-use crate::once::{count, KeyedCall, Reservation};
+use crate::once::{KeyedCall, Reservation, count};
 use crate::pg::call::FunctionCall;
 use crate::pg::transaction;
 use crate::record::RecordState::{Completed, Refused};

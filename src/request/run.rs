@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::identity;
 use crate::once::outcome_row::to_datum;
-use crate::once::{arguments, once, KeyedCall, OnceResult};
+use crate::once::{KeyedCall, OnceResult, arguments, once};
 use crate::pg::call::FunctionCall;
 use crate::pg::commands::{self, InvalidCommand};
 use crate::pg::effects::{EffectFunction, EffectSignature, UnsuitableEffect};

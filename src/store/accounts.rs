@@ -7,7 +7,7 @@ use crate::pg::errors::ErrorReport;
 use crate::pg::{locks, transaction};
 use crate::store::heap::Direct;
 use crate::store::statements::Action;
-use crate::store::{layout, Store};
+use crate::store::{Store, layout};
 
 impl Store<'_> {
     /// Predicts the balance after a debit or credit from the visible row, without waiting for concurrent updates, so

@@ -31,7 +31,9 @@ pub fn warn(find_table: impl Fn(&str) -> Option<Oid>) {
     if let Some((table, column)) = added {
         HAS_WARNED.set(true);
         errors::warning_with_hint(
-            &format!("column \"{column}\" was added to table \"{table}\" of extension \"idempotency\""),
+            &format!(
+                "column \"{column}\" was added to table \"{table}\" of extension \"idempotency\""
+            ),
             "pg_dump omits the column's definition, so a restore will fail to load the table's rows.",
             "Move the data to a separate table with the same primary key, and drop the column.",
         );

@@ -5,7 +5,7 @@ use crate::identity::Identity;
 use crate::pg::transaction;
 use crate::record::{AttemptDetails, AttemptRecord, HistoryEntry, RecordResult};
 use crate::store::heap::{Direct, IndexLookup};
-use crate::store::{access_path, Deadline, NewRecord, Store, Wait};
+use crate::store::{Deadline, NewRecord, Store, Wait, access_path};
 
 /// Whose roles and application name a history entry shows.
 #[derive(Clone, Copy)]

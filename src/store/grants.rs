@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::grant::{Access, Grant, Scopes};
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::roles;
 use crate::pg::spi::{self, StatementRun};
 use crate::store::installation::{Installation, TableRef};

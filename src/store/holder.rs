@@ -6,7 +6,7 @@ use crate::identity::{Identity, Operation};
 use crate::pg::probe::{self, Holder};
 use crate::pg::{citus, waiting};
 use crate::store::counters::{self, Count};
-use crate::store::{layout, Deadline, Store, Wait};
+use crate::store::{Deadline, Store, Wait, layout};
 use std::time::Duration;
 
 impl<'a> Store<'a> {

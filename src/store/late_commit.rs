@@ -8,8 +8,8 @@ use crate::pg::spi::{self, StatementRun};
 use crate::pg::{roles, transaction};
 use crate::store::installation::Installation;
 use crate::store::plans::{self, RunAs};
-use crate::store::statements::late::{self, LateColumns};
 use crate::store::statements::Action;
+use crate::store::statements::late::{self, LateColumns};
 use crate::value::Value;
 use core::cell::Cell;
 

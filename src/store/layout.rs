@@ -5,12 +5,12 @@
 
 mod auxiliary;
 
-pub use auxiliary::{auxiliary_objects, history_entry_columns, HISTORY, POSITIONS};
+pub use auxiliary::{HISTORY, POSITIONS, auxiliary_objects, history_entry_columns};
 
 use crate::identity::RecordTable;
 use crate::pg::catalog::TableObject;
 use crate::pg::values;
-use crate::value::{column, Column, ColumnType};
+use crate::value::{Column, ColumnType, column};
 
 const DEFAULT_NOW: &str = "not null = clock_timestamp()";
 

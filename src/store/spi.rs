@@ -18,7 +18,7 @@ use crate::store::installation::TableRef;
 use crate::store::layout::{self, Layout};
 use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
-use crate::store::{late_commit, rows, Deadline, NewRecord, Store};
+use crate::store::{Deadline, NewRecord, Store, late_commit, rows};
 use crate::value::{ColumnType, Row, Value};
 use pgrx::pg_sys::ACL_SELECT;
 

@@ -7,7 +7,7 @@ use crate::pg::planner::PlannedCall;
 use core::ffi::c_void;
 use pgrx::pg_sys::{self, Datum, NodeTag, Oid};
 
-extern "C-unwind" {
+unsafe extern "C-unwind" {
     // Declared here to obtain the C function's address, because `pg_sys` exposes only a Rust wrapper around it.
     fn ParamsErrorCallback(argument: *mut c_void);
 }

@@ -7,7 +7,7 @@ mod remote_settings;
 mod transaction;
 
 pub use commit::{
-    clear_writes, note_local_write, note_remote_write, require_atomic_commit, EmptyInsert,
+    EmptyInsert, clear_writes, note_local_write, note_remote_write, require_atomic_commit,
 };
 pub use metadata::{
     callable_function, can_log_in, groups_of_shard, is_distributed_by, is_installed,

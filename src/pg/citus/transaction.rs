@@ -5,7 +5,7 @@
 //! distributed INSERT has no enclosing `ExecutorRun`. This module provides one: it executes a SELECT without columns,
 //! and runs the call in the `DestReceiver` callback that receives the row.
 
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::setting;
 use crate::pg::spi::Connection;
 use core::cell::OnceCell;

@@ -2,7 +2,7 @@
 //!
 //! This polls instead of calling `SyncRepWaitForLSN`, which has no timeout and turns a cancel into a warning.
 
-use core::sync::atomic::{AtomicU64, AtomicU8, Ordering};
+use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use pgrx::pg_sys::{self, XLogRecPtr};
 use std::time::{Duration, Instant};
 

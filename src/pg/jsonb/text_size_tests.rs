@@ -3,12 +3,12 @@
 #[pgrx::pg_schema]
 mod tests {
     use crate::json;
-    use crate::pg::jsonb::text_size::{measure, TextSize};
+    use crate::pg::jsonb::text_size::{TextSize, measure};
     use crate::pg::jsonb::{self, Node};
     use crate::pg::memory::Memory;
     use crate::value::Json;
-    use pgrx::prelude::*;
     use pgrx::AnyElement;
+    use pgrx::prelude::*;
 
     /// Calls `check` for each value that a query returns, passing the size and text that the server computes for it.
     fn for_each_value(query: &str, mut check: impl FnMut(Json<'_>, TextSize, &str)) {

@@ -3,7 +3,7 @@
 //! The server's builder first creates a tree that takes 32 to 72 bytes per value. To save that memory, this writer
 //! makes two passes: one to measure the value, and one to fill a buffer of exactly that size.
 
-use crate::pg::jsonb::read::{entry, header, Node, SIZE_MASK, WORD};
+use crate::pg::jsonb::read::{Node, SIZE_MASK, WORD, entry, header};
 use crate::pg::memory::allocator;
 use core::fmt;
 

@@ -14,7 +14,7 @@ unsafe extern "C-unwind" {
 }
 
 /// Replaces `CopyErrorData`. Copies the current error, or ends the session with FATAL 53200 if memory runs out.
-#[no_mangle]
+#[unsafe(no_mangle)]
 unsafe extern "C-unwind" fn __wrap_CopyErrorData() -> *mut ErrorData {
     allocator::free_spare_block_if_needed();
     // SAFETY: the caller is catching an error, as `CopyErrorData` requires. Without an exception stack, the server

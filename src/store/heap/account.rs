@@ -7,9 +7,9 @@ use crate::pg::{roles, transaction};
 use crate::store::heap::eligibility::TableState;
 use crate::store::heap::lookup::Scan;
 use crate::store::heap::relation::{Handle, OpenTable};
-use crate::store::heap::write::{self, UpdateResult, NO_OLD_ROW};
+use crate::store::heap::write::{self, NO_OLD_ROW, UpdateResult};
 use crate::store::heap::xact_snapshot::serialization_failure;
-use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
+use crate::store::heap::{Direct, HeapAccess, IndexLookup, row_version};
 use crate::value::Value;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 

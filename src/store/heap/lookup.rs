@@ -4,8 +4,8 @@ use crate::identity::KeyValues;
 use crate::pg::memory::allocator;
 use crate::pg::probe::ScanKeys;
 use crate::pg::{durability, transaction, unguarded};
-use crate::store::heap::relation::OpenTable;
 use crate::store::heap::Direct;
+use crate::store::heap::relation::OpenTable;
 use crate::value::Value;
 use pgrx::pg_sys;
 

@@ -5,8 +5,8 @@ use crate::pg::durability;
 use crate::pg::memory::allocator;
 use crate::record::RecordResult;
 use crate::store::heap::relation::OpenTable;
-use crate::store::heap::{write, Direct, HeapAccess, IndexLookup};
-use crate::store::{late_commit, Deadline, NewMessage, NewMessages, NewRecord};
+use crate::store::heap::{Direct, HeapAccess, IndexLookup, write};
+use crate::store::{Deadline, NewMessage, NewMessages, NewRecord, late_commit};
 use crate::value::{Row, Text, Value};
 use pgrx::pg_sys;
 

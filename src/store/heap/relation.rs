@@ -1,6 +1,6 @@
 //! Opens a table with its primary key index, and reads the columns of its rows.
 
-use crate::pg::memory::{allocator, Memory};
+use crate::pg::memory::{Memory, allocator};
 use crate::pg::{compat, unguarded};
 use crate::store::heap::eligibility::ColumnNumbers;
 use crate::value::{ColumnType, Row, Value};
@@ -96,7 +96,7 @@ impl Handle {
                 return Some(Opened {
                     handle,
                     waited: false,
-                })
+                });
             }
             // The lock is too weak. Skip the destructor, because `Relations::open` reuses or closes the relations.
             Some(handle) => {

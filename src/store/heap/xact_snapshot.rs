@@ -6,11 +6,11 @@
 
 use crate::error::{Error, Result};
 use crate::pg::errors::ErrorReport;
-use crate::store::heap::lookup::Scan;
-use crate::store::heap::records::{insert_record, OnConflict};
-use crate::store::heap::relation::OpenTable;
-use crate::store::heap::{row_version, Direct, HeapAccess, IndexLookup};
 use crate::store::NewRecord;
+use crate::store::heap::lookup::Scan;
+use crate::store::heap::records::{OnConflict, insert_record};
+use crate::store::heap::relation::OpenTable;
+use crate::store::heap::{Direct, HeapAccess, IndexLookup, row_version};
 use crate::value::Value;
 use pgrx::pg_sys;
 

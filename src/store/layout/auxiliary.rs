@@ -2,7 +2,7 @@
 
 use crate::pg::catalog::TableObject;
 use crate::store::layout::DEFAULT_NOW;
-use crate::value::{column, Column, ColumnType};
+use crate::value::{Column, ColumnType, column};
 
 /// The original definition of a table that holds no idempotency records, such as the attempt history.
 #[derive(Debug)]

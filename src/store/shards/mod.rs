@@ -15,10 +15,10 @@ use crate::pg::spi::{self, StatementRun};
 use crate::pg::{extension, roles, transaction};
 use crate::store::installation::TableRef;
 use crate::store::shards::placement::{
-    check_once, distribution_column, is_local, key_columns, ShardKey,
+    ShardKey, check_once, distribution_column, is_local, key_columns,
 };
-use crate::store::statements::{quoted, Action, AttemptAction, PurgeAction, Statement};
-use crate::store::{plans, Store};
+use crate::store::statements::{Action, AttemptAction, PurgeAction, Statement, quoted};
+use crate::store::{Store, plans};
 use crate::value::{ColumnType, Value};
 
 /// The SQL call that blocks moves of a shard. It takes the same metadata lock as a Citus write; mode 5 is `ShareLock`.

@@ -12,7 +12,7 @@ use crate::store::layout::{self, Layout};
 use crate::store::plans;
 use crate::store::spi::xmin_run_as;
 use crate::store::statements::{Action, AttemptAction};
-use crate::store::{access_path, late_commit, Deadline, NewRecord, StaleAttemptQuery, Store};
+use crate::store::{Deadline, NewRecord, StaleAttemptQuery, Store, access_path, late_commit};
 use crate::value::{ColumnType, Row, Value};
 use std::collections::HashSet;
 
@@ -223,13 +223,15 @@ impl<'a> Store<'a> {
         };
         let rows = self.run_attempt_action(relation, action, &arguments, &[ColumnType::Text; 3])?;
         let to_identity = |row: &Row<'a>| match row[..] {
-            [Value::Text(scope), Value::Text(operation), Value::Text(request_key)] => {
-                Some(Identity::Request {
-                    scope,
-                    operation,
-                    request_key,
-                })
-            }
+            [
+                Value::Text(scope),
+                Value::Text(operation),
+                Value::Text(request_key),
+            ] => Some(Identity::Request {
+                scope,
+                operation,
+                request_key,
+            }),
             _ => None,
         };
         Ok(allocator::collect(rows.iter().filter_map(to_identity)))

@@ -6,7 +6,7 @@ use crate::pg::arrays;
 use crate::pg::memory::allocator;
 use crate::record::{self, Record};
 use crate::store::statements::Action;
-use crate::store::{layout, rows, NewMessages, Store};
+use crate::store::{NewMessages, Store, layout, rows};
 use crate::value::{ColumnType, Json, Text, Value};
 use std::collections::{HashMap, HashSet};
 

@@ -5,7 +5,7 @@ use crate::identity::Operation;
 use crate::pg::{locks, probe, transaction};
 use crate::store::layout::POSITIONS;
 use crate::store::statements::Action;
-use crate::store::{access_path, Deadline, Store, Stream, Wait};
+use crate::store::{Deadline, Store, Stream, Wait, access_path};
 use crate::value::{ColumnType, Value};
 use core::ops::RangeInclusive;
 

@@ -8,7 +8,7 @@
 
 use crate::pg::extension;
 use crate::store::layout::LATE;
-use crate::store::statements::{quoted, Statement};
+use crate::store::statements::{Statement, quoted};
 use crate::value::ColumnType::{Text, Timestamp};
 use pgrx::pg_sys::Oid;
 

@@ -17,6 +17,7 @@ released_library() {
         mkdir -p "$folder/source"
         released_git archive "$commit" | tar -x -C "$folder/source"
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
+        port_release "$commit" "$folder/source"
         # Distinct names keep Cargo from confusing the library and its build script with those of another release.
         # Releases before 0.14.0 call that script link.rs, and those before 0.9.0 have none.
         for script in "$folder/source/scripts/"{link,build}.rs; do
@@ -32,6 +33,13 @@ released_library() {
         cp "$TARGET/debug/lib$name.so" "$library"
     fi
     say "$library"
+}
+# port_release COMMIT DIRECTORY: keeps the release's edition of Rust, and adapts its source to the current dependencies.
+port_release() {
+    sed -i "s/^edition = .*/$(released_git show "$1:Cargo.toml" | grep '^edition = ')/" "$2/Cargo.toml"
+    # Since sha2 0.11, a digest has no hexadecimal format.
+    find "$2/src" -name '*.rs' -exec sed -i \
+        's/format!("{:x}", hash.finalize())/hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()/' {} +
 }
 # In a container, another user may own the clone, which Git rejects by default.
 released_git() { git -c safe.directory="$ROOT" -C "$ROOT" "$@"; }
