@@ -1,6 +1,6 @@
 //! The actions that an application performs with a key, each with its implementations.
 
-use crate::load::{contender, Contender};
+use crate::load::{Contender, contender};
 use crate::server::SPI_CALLER;
 
 pub struct Action {

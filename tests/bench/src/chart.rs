@@ -9,10 +9,10 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use crate::actions::{
-    Action, ATTEMPT, CONTROL, CPU_BOUND, DEBIT, DURABLE, EDITION, EXTENSION, REPLAYED, RESERVATION,
+    ATTEMPT, Action, CONTROL, CPU_BOUND, DEBIT, DURABLE, EDITION, EXTENSION, REPLAYED, RESERVATION,
     RUN_ONCE,
 };
-use crate::report::{median, number, range, Rate, Report};
+use crate::report::{Rate, Report, median, number, range};
 
 pub struct Panel {
     title: String,

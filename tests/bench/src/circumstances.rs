@@ -4,8 +4,8 @@ use std::fs;
 
 use anyhow::Result;
 
-use crate::report::number;
 use crate::Bench;
+use crate::report::number;
 
 pub fn tell(bench: &Bench, commit: &str) -> Result<String> {
     let mut text = format!(

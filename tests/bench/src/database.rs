@@ -1,12 +1,12 @@
 //! Creates and fills the benchmark databases.
 
-use anyhow::{bail, Context, Result};
+use anyhow::{Context, Result, bail};
 use postgres::Client;
 
+use crate::Bench;
 use crate::actions::{RECONCILED, RESERVED, UNRECONCILED};
 use crate::load::{REQUEST, RESPONSE};
-use crate::server::{Server, CALLER, OWNER, SPI_CALLER};
-use crate::Bench;
+use crate::server::{CALLER, OWNER, SPI_CALLER, Server};
 
 /// An account's initial balance, large enough never to run out.
 const BALANCE: i64 = 1_000_000_000_000;
@@ -122,7 +122,9 @@ pub fn seed(server: &Server, name: &str, accounts: u64) -> Result<()> {
 /// Like `seed`, for reservations and attempts.
 pub fn seed_requests(server: &Server, name: &str, scopes: u64) -> Result<()> {
     add_contracts(server, name)?;
-    let keys = format!("generate_series(1, {scopes}) AS n, LATERAL (SELECT n::text, md5(n::text)::uuid) AS k (scope, token)");
+    let keys = format!(
+        "generate_series(1, {scopes}) AS n, LATERAL (SELECT n::text, md5(n::text)::uuid) AS k (scope, token)"
+    );
     let attempts =
         format!("{keys}, unnest('{{{UNRECONCILED},{RECONCILED}}}'::text[]) AS operation");
     // An attempt cannot end in the transaction that began it.

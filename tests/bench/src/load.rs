@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::pgbench::{Done, Latencies, Pgbench};
-use crate::server::{Server, CALLER, EDITION_CALLER};
+use crate::server::{CALLER, EDITION_CALLER, Server};
 
 /// A request's fingerprint and its response, as the HTTP packages store them.
 pub const REQUEST: &str = r#"{"method": "POST", "path": "/orders", "body": "9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f9f"}"#;

@@ -6,8 +6,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{bail, ensure, Context, Result};
-use rustix::process::{kill_process, Pid, Signal};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Dropping it kills the process, which may be paused.
 pub struct Pgbench {

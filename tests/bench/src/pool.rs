@@ -85,7 +85,7 @@ async fn call(
                     account,
                     response: row?.get(0),
                     seconds: started.elapsed().as_secs_f64(),
-                })
+                });
             }
         }
     }

@@ -153,11 +153,7 @@ impl Figure {
             Reach::AtMost(most) => median <= most,
             Reach::Told => return "",
         };
-        if reached {
-            "reached"
-        } else {
-            "missed"
-        }
+        if reached { "reached" } else { "missed" }
     }
 }
 

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::Result;
 use rustix::process::Signal;
-use tempfile::{tempdir, TempDir};
+use tempfile::{TempDir, tempdir};
 
+use crate::Bench;
 use crate::load::{Contender, Length, Load};
 use crate::pgbench::{Latencies, Pgbench};
 use crate::rounds::Rounds;
-use crate::Bench;
 
 const TURN: Duration = Duration::from_millis(25);
 

@@ -1,7 +1,7 @@
 //! Invalid calls. Each must be rejected with its SQLSTATE, and store nothing.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::Rng;
 
 use crate::session::{Failure, Rejection, Session};
 

@@ -1,7 +1,7 @@
 //! Calls that change a balance or look up such a change: their keys, requests and SQL functions.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::Rng;
 
 use crate::session::Row;
 

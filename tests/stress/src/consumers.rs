@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::counts::Counts;
 use crate::mixed::{reap, wait_for_the_abandoned};
@@ -49,12 +49,7 @@ impl Broker {
     /// Adds one random message, which may already be acknowledged.
     fn poll(&self, rng: &mut StdRng) -> Vec<i64> {
         let size = rng.random_range(1..=MOST_OF_A_BATCH);
-        let mut batch = self
-            .open()
-            .iter()
-            .copied()
-            .take(WINDOW)
-            .choose_multiple(rng, size);
+        let mut batch = self.open().iter().copied().take(WINDOW).sample(rng, size);
         if !batch.is_empty() {
             batch.push(rng.random_range(1..=MESSAGES));
         }

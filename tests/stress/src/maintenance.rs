@@ -1,7 +1,7 @@
 //! Administrative and monitoring calls, which must succeed while clients make concurrent calls.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::Rng;
 
 use crate::edition::Edition;
 use crate::session::{Failure, Session};
@@ -36,7 +36,9 @@ const EXTENSION_CALLS: &[&str] = &[
     "SELECT accept_message('before-{n}-{k}', 'm'); SELECT rename_subscriber('before-{n}-{k}', 'after-{n}-{k}-' || txid_current())",
 ];
 
-const SQL_EDITION_CALLS: &[&str] = &["SELECT grant_idempotency('stress_reader', 'read', scopes => '{*}'); SELECT revoke_idempotency('stress_reader')"];
+const SQL_EDITION_CALLS: &[&str] = &[
+    "SELECT grant_idempotency('stress_reader', 'read', scopes => '{*}'); SELECT revoke_idempotency('stress_reader')",
+];
 
 /// Creates the role that the grant calls need.
 pub const ROLE: &str =

@@ -1,18 +1,18 @@
 //! The mixed workload: random calls on a few accounts and a small key space. Meanwhile, either a reaper task terminates
 //! random backends, or faults are injected.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::attempts::OPERATIONS_DEFINED;
 use crate::call::ACCOUNTS;
 use crate::counts::Counts;
-use crate::faults::{inject, Fault, Faults, Scene, Server};
+use crate::faults::{Fault, Faults, Scene, Server, inject};
 use crate::history::History;
 use crate::maintenance;
 use crate::oracle;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::Rng;
 
 use crate::attempts::Held;
 use crate::faults::{Fault, Faults};

@@ -68,7 +68,7 @@ pub async fn run(target: &Target, rounds: usize) -> Result<Vec<String>> {
 }
 
 fn is_debit(round: usize) -> bool {
-    round % 2 == 0
+    round.is_multiple_of(2)
 }
 
 fn call(round: usize) -> Call {

@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::call::Call;
 use crate::history::INSUFFICIENT;

@@ -1,7 +1,7 @@
 //! Subscribers that read a log in order. A position is accepted only if it exceeds all accepted positions.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::Rng;
 
 use crate::call::{Identity, Kind};
 use crate::session::{Outcome, Row};

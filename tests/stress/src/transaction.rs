@@ -8,7 +8,7 @@ use crate::call::Kind;
 use crate::history::Event;
 use crate::plan::{Ending, Plan, Savepoint, Step};
 use crate::session::{Failure, Session};
-use crate::worker::{Worker, CALLS};
+use crate::worker::{CALLS, Worker};
 
 /// How one execution of a plan ended.
 #[derive(Clone, Copy, PartialEq, Eq)]

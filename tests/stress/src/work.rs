@@ -1,7 +1,7 @@
 //! One step of a transaction: a balance change, a call on an attempt, or a read of a log.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::Rng;
 
 use crate::attempts::{Act, Held};
 use crate::call::{Call, Identity, Kind};

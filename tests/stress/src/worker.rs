@@ -1,18 +1,18 @@
 //! One client of the mixed workload. It generates and runs plans, retries as a well-behaved client would, and records
 //! its calls and their results in the history.
 
-use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Instant;
 
 use anyhow::Result;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::bad_input::{self, BAD_INPUTS};
 use crate::counts::Counts;
 use crate::edition::Edition;
-use crate::faults::{Fault, Faults, FAULT};
+use crate::faults::{FAULT, Fault, Faults};
 use crate::history::{Event, Fate, History};
 use crate::maintenance::{self, MAINTENANCE};
 use crate::mixed::Length;

@@ -3,16 +3,16 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 use postgres::types::private::BytesMut;
 use postgres::types::{IsNull, ToSql, Type};
 use postgres::{Client, Statement};
 
 use crate::actions::{EDITION, EXTENSION};
-use crate::load::{contender, Contender};
+use crate::load::{Contender, contender};
 use crate::report::Report;
 use crate::rounds::Rounds;
-use crate::{database, Bench};
+use crate::{Bench, database};
 
 const BATCH_SIZE: usize = 100;
 const BATCHES_PER_ROUND: usize = 300;

@@ -4,13 +4,13 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{bail, Result};
+use anyhow::{Result, bail};
 
 use crate::actions::{ATTEMPT, RECONCILED, RESERVATION, WITH_HISTORY};
 use crate::load::{Contender, Keys, Length, Load};
 use crate::report::{Reach, Report};
-use crate::server::{Server, CALLER, WAL_POSITION};
-use crate::{database, Bench};
+use crate::server::{CALLER, Server, WAL_POSITION};
+use crate::{Bench, database};
 
 const DATABASE: &str = "cache";
 /// Enough calls to replace the contents of `shared_buffers`.

@@ -1,15 +1,15 @@
 //! Measures each action's calls per second in both editions, against hand-written SQL in the same rounds.
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 
 use crate::actions::{
-    Action, ACCEPTANCE, ATTEMPT, AUDITED, BARE, CONTROL, CPU_BOUND, CREDIT, DEBIT, DURABLE, LARGE,
+    ACCEPTANCE, ATTEMPT, AUDITED, Action, BARE, CONTROL, CPU_BOUND, CREDIT, DEBIT, DURABLE, LARGE,
     REPLAYED, RESERVATION, RUN_ONCE, SERIALIZABLE, UNPREPARED,
 };
 use crate::load::{Contender, Keys, Length, Load};
-use crate::report::{median, Reach, Report};
+use crate::report::{Reach, Report, median};
 use crate::server::{NEXT_TRANSACTION, OWNER};
-use crate::{database, rounds, turns, Bench, DATABASE};
+use crate::{Bench, DATABASE, database, rounds, turns};
 
 /// The database of reservations and attempts. Each benchmark creates it, because both use `idempotency_record`.
 pub const REQUESTS: &str = "requests";

@@ -4,8 +4,8 @@ use anyhow::Result;
 
 use crate::actions::DEBIT;
 use crate::load::{Contender, Length, Load};
-use crate::report::{number, Reach, Report};
-use crate::{database, rounds, Bench};
+use crate::report::{Reach, Report, number};
+use crate::{Bench, database, rounds};
 
 const FEW: u64 = 100_000;
 

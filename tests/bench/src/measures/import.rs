@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 
-use crate::report::{number, Reach, Report};
+use crate::report::{Reach, Report, number};
 use crate::server::Server;
-use crate::{database, Bench};
+use crate::{Bench, database};
 
 const DATABASE: &str = "import";
 

@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, Result};
 use postgres::Client;
 
-use crate::report::{number, Reach, Report};
+use crate::report::{Reach, Report, number};
 use crate::server::{self, CALLER};
 use crate::{Bench, DATABASE};
 

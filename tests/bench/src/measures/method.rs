@@ -2,11 +2,11 @@
 
 use anyhow::Result;
 
-use super::calls::{with_requests, without_fsync, REQUESTS};
-use crate::actions::{Action, ATTEMPT, CPU_BOUND, DURABLE, RESERVATION, RUN_ONCE};
+use super::calls::{REQUESTS, with_requests, without_fsync};
+use crate::actions::{ATTEMPT, Action, CPU_BOUND, DURABLE, RESERVATION, RUN_ONCE};
 use crate::load::Load;
 use crate::report::{Reach, Report};
-use crate::{rounds, turns, Bench, DATABASE};
+use crate::{Bench, DATABASE, rounds, turns};
 
 /// The methods alternate too, because a ratio depends on the tables' size and on the host's other guests.
 const ALTERNATIONS: usize = 6;

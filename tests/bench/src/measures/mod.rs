@@ -18,8 +18,8 @@ mod wal;
 
 use anyhow::Result;
 
-use crate::report::Report;
 use crate::Bench;
+use crate::report::Report;
 
 pub struct Measure {
     pub name: &'static str,

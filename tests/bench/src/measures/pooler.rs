@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use anyhow::{ensure, Context, Result};
+use anyhow::{Context, Result, ensure};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::pool::{CallResult, Debit, Pool};
 use crate::report::Report;
-use crate::server::{Server, CALLER};
-use crate::{database, Bench};
+use crate::server::{CALLER, Server};
+use crate::{Bench, database};
 
 const DATABASE: &str = "pooled";
 const CLIENTS: usize = 10_000;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 use postgres::{Client, Statement};
 
-use crate::load::{contender, Contender};
+use crate::load::{Contender, contender};
 use crate::report::{Reach, Report};
 use crate::rounds::Rounds;
 use crate::{Bench, DATABASE};

@@ -3,13 +3,13 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{bail, Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::actions::DEBIT;
-use crate::load::{contender, Contender, Length, Load};
-use crate::report::{median, number, Reach, Report};
+use crate::load::{Contender, Length, Load, contender};
+use crate::report::{Reach, Report, median, number};
 use crate::server::Server;
-use crate::{database, rounds, Bench};
+use crate::{Bench, database, rounds};
 
 const DATABASE: &str = "purge";
 const WRITERS: u64 = 8;

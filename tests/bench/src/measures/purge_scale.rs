@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 use postgres::Client;
 
-use crate::report::{number, Reach, Report};
+use crate::report::{Reach, Report, number};
 use crate::server::OWNER;
-use crate::{database, Bench};
+use crate::{Bench, database};
 
 const DATABASE: &str = "purge_scale";
 

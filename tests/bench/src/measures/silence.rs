@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
-use crate::report::{number as shown, Reach, Report};
-use crate::server::{number, CALLER, NEXT_TRANSACTION, OWNER, WAL_POSITION};
+use crate::report::{Reach, Report, number as shown};
+use crate::server::{CALLER, NEXT_TRANSACTION, OWNER, WAL_POSITION, number};
 use crate::{Bench, DATABASE};
 
 const REPLAYS: u64 = 2_000;

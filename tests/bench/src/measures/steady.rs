@@ -4,13 +4,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{ensure, Context, Result};
+use anyhow::{Context, Result, ensure};
 use plotters::prelude::*;
 use postgres::types::Type;
 
-use crate::report::{range, Reach, Report};
-use crate::server::{Server, CALLER, OWNER};
-use crate::{database, Bench};
+use crate::report::{Reach, Report, range};
+use crate::server::{CALLER, OWNER, Server};
+use crate::{Bench, database};
 
 const DATABASE: &str = "steady";
 /// Time between samples, and between purges.

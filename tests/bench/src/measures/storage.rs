@@ -7,7 +7,7 @@ use crate::actions::{ATTEMPT, DEBIT, EDITION_WITH_HISTORY, RESERVATION, RUN_ONCE
 use crate::load::{Contender, Keys, Length, Load};
 use crate::report::{Reach, Report};
 use crate::server::WAL_POSITION;
-use crate::{database, Bench};
+use crate::{Bench, database};
 
 const DATABASE: &str = "storage";
 const KEYS: u64 = 4_000;

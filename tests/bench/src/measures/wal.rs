@@ -1,12 +1,12 @@
 //! Measures the WAL of requests, purging and vacuum. Most of it is full-page images of the primary key, so it depends
 //! on the order of the keys and on the time since the last checkpoint.
 
-use anyhow::{ensure, Result};
+use anyhow::{Result, ensure};
 use postgres::Client;
 
 use crate::report::{Reach, Report};
-use crate::server::{number, OWNER, WAL_POSITION};
-use crate::{database, Bench};
+use crate::server::{OWNER, WAL_POSITION, number};
+use crate::{Bench, database};
 
 const DATABASE: &str = "wal";
 /// Requests per sample. This is far below the number of index pages, so that few requests share a page.

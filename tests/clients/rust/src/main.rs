@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::env::var;
 use std::time::Duration;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use tokio_postgres::error::DbError;
 use tokio_postgres::types::Json;
 use tokio_postgres::{Client, Config, Error, NoTls, Transaction};

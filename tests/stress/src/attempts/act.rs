@@ -1,10 +1,10 @@
 //! Calls on attempts in the mixed workload: generates them, and models their effect on an attempt.
 
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::Rng;
 
-use super::compare::{self, Known, KEY, SCOPES, STATE, TOKEN};
+use super::compare::{self, KEY, Known, SCOPES, STATE, TOKEN};
 use super::model::World;
 use super::statements::{self, Statement};
 use super::types::{Call, Lease, Token, Verdict};

@@ -1,10 +1,10 @@
 //! Generates random sequences of calls. It tracks the model's state, so that most calls are meaningful in that state.
 
-use std::mem::{discriminant, Discriminant};
+use std::mem::{Discriminant, discriminant};
 
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::Rng;
 
 use super::model::World;
 use super::types::{Call, Lease, Token, Verdict};

@@ -11,12 +11,12 @@ mod statements;
 pub mod types;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Result;
-use rand::rngs::StdRng;
 use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 pub use self::act::{Act, Attempt, Held, OPERATIONS_DEFINED};
 use self::draw::Sequence;

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Statement as Prepared};
 
-use super::compare::{self, Expected, Known, Sent, SCOPES};
+use super::compare::{self, Expected, Known, SCOPES, Sent};
 use super::draw::{Sequence, Step};
 use super::model::World;
 use super::statements::{self, Statement};
@@ -151,7 +151,7 @@ impl Player {
                 return statements::of(call, step.number, at, known)
                     .into_iter()
                     .map(|(statement, arguments)| self.send(statement, arguments))
-                    .collect()
+                    .collect();
             }
         };
         let sent = async move { self.client.batch_execute(command).await.map(|()| vec![]) };

@@ -1,8 +1,8 @@
 //! Completers take over expired attempts while 16 workers run live ones. They must take over each expired attempt
 //! exactly once, and never a live one.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Result;
 use tokio_postgres::{Client, Statement};

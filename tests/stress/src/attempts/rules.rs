@@ -26,7 +26,7 @@ impl World {
             Call::ClaimStale(lease) => {
                 return Ok((0..2)
                     .filter_map(|key| self.claim(step, key, lease))
-                    .collect())
+                    .collect());
             }
             Call::Abandon => self.abandon(key)?,
             Call::RunOnce(request) => self.run_once(key, request)?,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::Rng;
-use tokio_postgres::error::SqlState;
+use rand::RngExt;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use super::Scene;
 

@@ -1,16 +1,16 @@
 //! Injects faults one at a time, at random intervals, until the workload ends.
 
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::Rng;
 use tokio_postgres::Client;
 
-use super::{ddl, limits, processes, replace, Fault, Faults, Server, FAULT};
+use super::{FAULT, Fault, Faults, Server, ddl, limits, processes, replace};
 use crate::counts::Counts;
 use crate::history::History;
 use crate::session::Target;

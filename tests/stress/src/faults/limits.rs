@@ -1,14 +1,14 @@
 //! Faults that exhaust a resource: time, connections, lock table memory or disk space.
 
-use std::fs::{remove_file, File};
+use std::fs::{File, remove_file};
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::Rng;
-use tokio_postgres::error::SqlState;
+use rand::RngExt;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use super::Scene;
 

@@ -11,13 +11,13 @@ mod server;
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;
 
-use anyhow::{anyhow, Result};
+use anyhow::{Result, anyhow};
 use clap::ValueEnum;
 
 use crate::edition::Edition;
 
-pub use self::inject::{inject, Scene};
-pub use self::run::{run, Options, FAULT};
+pub use self::inject::{Scene, inject};
+pub use self::run::{FAULT, Options, run};
 pub use self::server::Server;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use tokio_postgres::Client;
 
-use super::ddl::insist;
 use super::Scene;
+use super::ddl::insist;
 use crate::edition::Edition;
 
 const FIRST_UNREPLICATED_ACCOUNT: usize = 10_000;

@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use self::model::State;
-pub use self::movement::{Movement, INSUFFICIENT};
+pub use self::movement::{INSUFFICIENT, Movement};
 use self::search::Verdict;
 use crate::attempts::Act;
 use crate::call::Identity;

@@ -1,7 +1,7 @@
 //! The modeled state of a key of any kind, and how calls change it.
 
-use super::movement::Movement;
 use super::Event;
+use super::movement::Movement;
 use crate::attempts::Attempt;
 use crate::call::{Identity, Kind};
 use crate::work::Work;

@@ -30,7 +30,7 @@ impl Movement {
             None => self.unseen(call),
             Some(Err(rejection)) => return self.after_rejection(call, rejection, is_purged),
             Some(Ok(rows)) if call.function.performs() => {
-                return self.after_result(call, CallResult::read(rows))
+                return self.after_result(call, CallResult::read(rows));
             }
             Some(Ok(rows)) => return self.found(call, rows, is_purged),
         };

@@ -1,4 +1,4 @@
-use super::search::{check_order, shorten, Verdict};
+use super::search::{Verdict, check_order, shorten};
 use super::*;
 use crate::attempts::types;
 use crate::call::{Call, Kind};
