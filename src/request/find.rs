@@ -107,10 +107,10 @@ fn find<'a>(checked: &CheckedRequest<'a>) -> Result<Option<Outcome<'a>>> {
     let identity = checked.identity()?;
     let record = store.find(identity)?;
     // A debit's account is part of its identity. A credit's is known only from its record, so it is checked below.
-    if let Identity::Debit { account_id, .. } = identity {
-        if !visibility::is_visible(store, account_id)? {
-            return Ok(None);
-        }
+    if let Identity::Debit { account_id, .. } = identity
+        && !visibility::is_visible(store, account_id)?
+    {
+        return Ok(None);
     }
     let Some(record) = record else {
         checked.check_key_length()?; // The contract's limit applies only to a key without a record.

@@ -113,10 +113,11 @@ impl Installation {
     pub fn lookup(function: Oid) -> Result<Rc<Installation>> {
         let namespace = extension::schema_of_function(function);
         let cached = CURRENT.with_borrow(Option::clone);
-        if let Some(current) = cached {
-            if current.namespace == namespace && current.is_current() {
-                return Ok(current);
-            }
+        if let Some(current) = cached
+            && current.namespace == namespace
+            && current.is_current()
+        {
+            return Ok(current);
         }
         let extension = extension::extension_of_function(function);
         let installation = Rc::new(Installation::from_catalog(extension, namespace)?);

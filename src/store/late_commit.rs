@@ -57,10 +57,12 @@ pub fn insert_if_late(is_prepared: bool) {
     };
     let is_late = is_prepared || transaction::clock() - earliest_time >= LATE_MICROS;
     // A transaction that became read-only cannot insert the row, and a transaction without an ID has written no record.
-    if is_late && transaction::has_id() && !transaction::is_read_only() {
-        if let Some(installation) = Installation::last_used() {
-            insert_transaction_ids(&installation, is_prepared, earliest_time);
-        }
+    if is_late
+        && transaction::has_id()
+        && !transaction::is_read_only()
+        && let Some(installation) = Installation::last_used()
+    {
+        insert_transaction_ids(&installation, is_prepared, earliest_time);
     }
 }
 

@@ -59,10 +59,10 @@ pub fn clear_writes() {
 /// Must run before Citus's pre-commit callback. Calling it from this library's callback ensures that order, because
 /// callbacks run in reverse order of registration and Citus is always loaded first.
 pub fn require_atomic_commit() {
-    if let CommitState::MayBeOnePhase(insert) = COMMIT_STATE.take() {
-        if transaction::has_id() {
-            insert.run();
-        }
+    if let CommitState::MayBeOnePhase(insert) = COMMIT_STATE.take()
+        && transaction::has_id()
+    {
+        insert.run();
     }
 }
 
