@@ -94,10 +94,10 @@ impl Player {
                 continue;
             }
             let is_waited_for = step.token().is_some_and(|token| !known.has(token));
-            if is_waited_for || sent.len() >= AHEAD {
-                if let Some(found) = known.compare(&mut sent).await {
-                    return Ok(Some(found));
-                }
+            if (is_waited_for || sent.len() >= AHEAD)
+                && let Some(found) = known.compare(&mut sent).await
+            {
+                return Ok(Some(found));
             }
             let result = world.make(step.number, step.key, step.call);
             for statement in self.start(step, &at(step.key), &known) {
