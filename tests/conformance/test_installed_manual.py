@@ -110,6 +110,6 @@ def built_readme(sh, root):
     (root / "README.md").write_text("The extension")
     (root / "package.json").write_text('{"exports": {}}')
     (root / "clients/typescript/src/index.ts").touch()
-    (root / "clients/typescript/tsconfig.json").write_text('{"compilerOptions": {"types": [], "noCheck": true}}')
+    (root / "clients/typescript/tsconfig.json").write_text('{"compilerOptions": {"rootDir": "src", "noCheck": true}}')
     sh.run('cd "$1"; ln -s "$WEB/node/node_modules" .; node clients/typescript/build.js', root)
     return (root / "README.md").read_text()
