@@ -4,7 +4,7 @@ DECLARE
     caller_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
     caller_target CONSTANT pg_catalog.text := pg_catalog.current_setting('idempotency_sql.install_schema', true);
     target CONSTANT pg_catalog.name := pg_catalog.convert_from(pg_catalog.decode('@schema@', 'hex'), 'UTF8');
-    package_version CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.18.0', '.');
+    package_version CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.19.0', '.');
     oldest_extension CONSTANT pg_catalog.int4[] := pg_catalog.string_to_array('0.9.0', '.');
     namespace pg_catalog.oid;
     extension pg_catalog.record;
@@ -38,7 +38,7 @@ BEGIN
         END IF;
         RAISE NOTICE USING MESSAGE = 'schema ' || quote_ident(target) || ' contains extension "idempotency", skipping';
     ELSIF string_to_array(installed.version, '.')::int4[] > package_version
-          OR installed.version = '0.18.0' AND installed.owner <> current_user THEN
+          OR installed.version = '0.19.0' AND installed.owner <> current_user THEN
         RAISE NOTICE USING MESSAGE = 'schema ' || quote_ident(target) || ' contains "idempotency" '
                                      || installed.version || ', owned by ' || installed.owner || ', skipping';
     ELSE
