@@ -21,12 +21,10 @@ RUN set -e; bin=/usr/lib/postgresql/$PG/bin; headers=; \
         || headers=postgresql-server-dev-$PG=$(dpkg-query --show --showformat '${Version}' "postgresql-$PG"); \
     apt-get update -q; \
     DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends \
-        ca-certificates dpkg-dev gcc libc6-dev libclang-dev libicu-dev make python3 $headers
+        ca-certificates clang dpkg-dev gcc libc6-dev libicu-dev make python3 $headers
 COPY --from=rust /usr/local/cargo /usr/local/cargo
 COPY --from=rust /usr/local/rustup /usr/local/rustup
 ENV CARGO_HOME=/usr/local/cargo RUSTUP_HOME=/usr/local/rustup PATH=/usr/local/cargo/bin:$PATH
-# The Rust image has no rustfmt, which pgrx runs only to format its generated bindings.
-ENV RUSTFMT=true
 
 # The Debian package has the stripped library and the license notices of the crates that are linked into it.
 FROM toolchain AS build

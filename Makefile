@@ -29,7 +29,7 @@ BENCH = $(if $(SECONDS),--seconds '$(SECONDS)') $(if $(ROUNDS),--rounds '$(ROUND
 WHICH = $(if $(PG_CONFIG),--pg-config '$(PG_CONFIG)',$(if $(PG),--pg '$(PG)'))
 PYTEST = scripts/pytest.sh $(WHICH) $(if $(value ONLY),--only '$(value ONLY)')
 
-.PHONY: help demo docs generate test lint clients shell bench stress all package install uninstall installcheck deb image clean
+.PHONY: help demo docs generate test lint clients shell bench stress all package install uninstall installcheck deb env image clean
 
 all: package
 
@@ -39,6 +39,7 @@ help:
 	@echo 'make uninstall      remove the extension from that server'
 	@echo 'make package        same as make; writes the files to target/release'
 	@echo 'make deb            build a Debian package'
+	@echo 'make env            print the variables with which cargo and cargo-pgrx build for that server'
 	@echo 'make image          build the container images with Docker, Podman or Buildah; PG=15|16|17|18|19'
 	@echo 'make installcheck   run regression tests on the running server at PGHOST and PGPORT'
 	@echo 'make demo           run a demonstration on a temporary server'
@@ -79,7 +80,7 @@ bench:
 stress:
 	@STRESS_SECONDS='$(SECONDS)' scripts/pytest.sh $(WHICH) --tier stress --only '^faults$$' -n 0 -s --timeout 0
 
-package install uninstall deb:
+package install uninstall deb env:
 	@scripts/install.sh $@ $(if $(PG_CONFIG),'$(PG_CONFIG)')
 
 image:

@@ -9,14 +9,30 @@ use std::{env, fs};
 const INSTALL_ORDER: &str = "sql/install_order.txt";
 
 fn main() -> Result<(), Box<dyn Error>> {
+    require_server_of_bindings()?;
     println!("cargo::rerun-if-changed={INSTALL_ORDER}");
     let output = Path::new(&env::var("OUT_DIR")?).join("install_script.rs");
     fs::write(output, install_script_macro()?)?;
 
-    // Redirects two functions that cannot survive a lack of memory to `src/pg/memory`.
+    // Redirects three functions that cannot survive a lack of memory to `src/pg/memory`.
     if env::var("CARGO_CFG_TARGET_OS")? == "linux" {
+        println!("cargo::rustc-link-arg-cdylib=-Wl,--wrap=AllocSetContextCreateInternal");
         println!("cargo::rustc-link-arg-cdylib=-Wl,--wrap=CopyErrorData");
         println!("cargo::rustc-link-arg-cdylib=-Wl,--wrap=__cxa_thread_atexit_impl");
+    }
+    Ok(())
+}
+
+/// `make env` supplies the bindings of one server. Fails if cargo-pgrx was given another, which they could crash.
+fn require_server_of_bindings() -> Result<(), &'static str> {
+    println!("cargo::rerun-if-env-changed=PGRX_PG_CONFIG_PATH");
+    let is_other = |path: String| !path.ends_with("/scripts/pgrx/pg_config");
+    if env::var_os("SERVER_PG_CONFIG").is_some()
+        && env::var("PGRX_PG_CONFIG_PATH").is_ok_and(is_other)
+    {
+        return Err(
+            "`make env` has chosen the server: omit --pg-config, or run `make env` with that PG_CONFIG",
+        );
     }
     Ok(())
 }

@@ -109,15 +109,10 @@ fn is_held(relation: Oid, mode: i32) -> bool {
     compat::holds_lock(&lock_tag(relation), mode)
 }
 
-/// The lock manager's tag for a relation of this database, like `SET_LOCKTAG_RELATION`.
+/// The lock manager's tag for a relation of this database.
 fn lock_tag(relation: Oid) -> pg_sys::LOCKTAG {
-    pg_sys::LOCKTAG {
-        // SAFETY: reads a backend-local variable.
-        locktag_field1: unsafe { pg_sys::MyDatabaseId }.to_u32(),
-        locktag_field2: relation.to_u32(),
-        locktag_field3: 0,
-        locktag_field4: 0,
-        locktag_type: pg_sys::LockTagType::LOCKTAG_RELATION as u8,
-        locktag_lockmethodid: pg_sys::DEFAULT_LOCKMETHOD as u8,
-    }
+    let mut tag = pg_sys::LOCKTAG::default();
+    // SAFETY: reads a backend-local variable, and writes only to `tag`.
+    unsafe { pgrx::SET_LOCKTAG_RELATION!(tag, pg_sys::MyDatabaseId, relation).get() };
+    tag
 }

@@ -1,10 +1,8 @@
 //! Runs code in a subtransaction.
 
-use crate::pg::errors::RaisedError;
-use core::panic::AssertUnwindSafe;
+use crate::pg::errors::{self, RaisedError};
 use core::ptr::null;
-use pgrx::pg_sys::panic::CaughtError;
-use pgrx::{PgTryBuilder, pg_sys};
+use pgrx::pg_sys;
 
 /// An open subtransaction, with the memory context and resource owner to restore at its end.
 #[derive(Clone, Copy)]
@@ -54,37 +52,50 @@ impl Subtransaction {
 /// returns a replacement result or rethrows the error.
 pub fn run<T, E>(
     f: impl FnOnce() -> Result<T, E>,
-    recover: impl Fn(RaisedError) -> Result<T, E>,
+    recover: impl FnOnce(RaisedError) -> Result<T, E>,
 ) -> Result<T, E> {
     let subtransaction = Subtransaction::begin();
-    let to_roll_back = AssertUnwindSafe(subtransaction);
-    let recover = AssertUnwindSafe(recover);
-    let body = AssertUnwindSafe(move || {
+    let body = || {
         let result = f();
         match result {
             Ok(_) => subtransaction.commit(),
             Err(_) => subtransaction.roll_back(),
         }
         result
-    });
-    PgTryBuilder::new(body)
-        .catch_others(move |cause| {
-            // Makes the closure capture the `AssertUnwindSafe` wrappers, instead of only their fields.
-            let (subtransaction, recover) = (&to_roll_back, &recover);
-            if !matches!(cause, CaughtError::PostgresError(_)) {
-                subtransaction.roll_back();
-                cause.rethrow()
-            }
-            // SAFETY: an error is being caught. It is copied into the outer context, and the error stack is cleared
-            // before anything else can raise.
-            let raised = unsafe {
-                pg_sys::MemoryContextSwitchTo(subtransaction.outer_context);
-                let raised = RaisedError::copy();
-                pg_sys::FlushErrorState();
-                raised
-            };
+    };
+    errors::catch(body).unwrap_or_else(|caught| {
+        // SAFETY: the error has just been caught. It is copied into the outer context, which outlives the rollback.
+        let raised = unsafe {
+            pg_sys::MemoryContextSwitchTo(subtransaction.outer_context);
+            caught.copy()
+        };
+        let Some(raised) = raised else {
             subtransaction.roll_back();
-            recover.0(raised)
-        })
-        .execute()
+            caught.rethrow()
+        };
+        errors::flush_error_state();
+        subtransaction.roll_back();
+        recover(raised)
+    })
+}
+
+#[cfg(any(test, feature = "pg_test"))]
+#[pgrx::pg_schema]
+mod tests {
+    use crate::pg::errors;
+    use pgrx::prelude::*;
+
+    #[pg_test]
+    fn a_rethrown_error_reaches_outer_handlers_unchanged() {
+        let fail = || {
+            let statement = "DO $$ BEGIN RAISE unique_violation USING SCHEMA = 's', TABLE = 't', CONSTRAINT = 'c'; END $$";
+            Spi::run(statement).map_err(|_| None)
+        };
+        let rethrow = || super::run(fail, |raised| raised.rethrow());
+        let pass_on = || errors::map_pg_error(rethrow, |_| None);
+        let outcome = super::run(pass_on, |raised| {
+            Err(raised.unique_violation_of("s", "t").map(String::from))
+        });
+        assert_eq!(outcome, Err(Some("c".to_owned())));
+    }
 }

@@ -200,10 +200,7 @@ pub fn in_subtransaction<E>(wait: impl FnOnce() -> Result<Wait, E>) -> Result<Wa
     // Any `Err` makes the subtransaction roll back. `Err(None)` stands for a timeout, and `Err(Some(_))` for an error.
     let result = subtransaction::run(
         || match wait().map_err(Some)? {
-            Wait::TimedOut => {
-                errors::flush_error_state();
-                Err(None)
-            }
+            Wait::TimedOut => Err(None),
             other => Ok(other),
         },
         |raised| raised.rethrow(),

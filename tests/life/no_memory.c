@@ -38,8 +38,12 @@ fill(PG_FUNCTION_ARGS)
 {
 	struct rlimit limit;
 	long		pages;
-	FILE	   *status = fopen("/proc/self/statm", "r");
+	FILE	   *status;
 
+	/* The server keeps up to 100 deleted contexts for reuse, which would let pgrx create one without memory. */
+	for (int n = 0; n < 100; n++)
+		AllocSetContextCreate(TopTransactionContext, "unused", ALLOCSET_SMALL_SIZES);
+	status = fopen("/proc/self/statm", "r");
 	if (!status || fscanf(status, "%ld", &pages) != 1 || fclose(status) || getrlimit(RLIMIT_AS, &limit))
 		elog(ERROR, "could not read the size of the address space");
 	limit.rlim_cur = pages * getpagesize();

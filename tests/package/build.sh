@@ -6,7 +6,7 @@
 #   OTHER_BUILD  the debug library that the other tiers use
 export SOURCE=$TARGET/package/idempotency OTHER_BUILD
 OTHER_BUILD=$(installed_library "$PG_CONFIG")
-# The same path in every run, because a different one would make pgrx regenerate its bindings.
+# The same path in every run, because a different one could need new bindings.
 copy_installation "$SERVERS/package"
 PG_CONFIG=$INSTALLATION
 remove_extension "$PG_CONFIG"
@@ -24,5 +24,10 @@ git push --quiet --force "file://$origin" "$commit:refs/heads/main"
 [ -e "$SOURCE/.git" ] || git clone --quiet "file://$origin" "$SOURCE"
 git -C "$SOURCE" fetch --quiet origin main
 git -C "$SOURCE" reset --quiet --hard FETCH_HEAD
+# Generating the bindings takes minutes too.
+if [ "${LONG:-}" != 1 ]; then
+    mkdir -p "$SOURCE/target/pgrx"
+    cp -aln "$TARGET/pgrx/bindings-$MAJOR-"* "$SOURCE/target/pgrx"
+fi
 make -C "$SOURCE" PG_CONFIG="$PG_CONFIG"
 declare -p SOURCE PG_CONFIG OTHER_BUILD "${!GIT_CONFIG_@}" "${!CARGO_PROFILE_@}"

@@ -5,7 +5,10 @@ extension=$("$PG_CONFIG" --sharedir)/extension
 
 run_make uninstall
 setup_cargo_pgrx
-(cd "$SOURCE" && PGRX_HOME=$SOURCE/target/pgrx/$MAJOR cargo pgrx install --release --pg-config "$PG_CONFIG")
+cargo_pgrx() (eval "$(run_make env)" && cd "$SOURCE" && cargo pgrx "$@")
+check_match 'a server other than that of make env is rejected' 'has chosen the server' \
+    "$(fails cargo_pgrx install --release --pg-config "$PG_CONFIG")"
+cargo_pgrx install --release
 check 'the extension works after cargo pgrx install' "$DEBITED_ONCE" "$(debit_on_new_server)"
 
 # Prints a file without comments, because 'cargo pgrx' adds its own.

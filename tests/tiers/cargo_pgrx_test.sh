@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Runs 'cargo pgrx test' on INSTALLATION, a copy of the server, because it replaces the installed files.
 # The bindings of the original remain valid.
-pgrx_home "$MAJOR" "$PG_CONFIG"
-ln -sf "$INSTALLATION" "$PGRX_HOME/pg_config"
+use_bindings "$PG_CONFIG"
+export SERVER_PG_CONFIG=$INSTALLATION
 # shellcheck disable=SC2034 # cluster_stop reads CLUSTER_BIN.
 CLUSTER=$(mktemp -d /tmp/idem.XXXXXX) CLUSTER_BIN=$CLIENT_BIN
 on_exit cluster_stop

@@ -6,9 +6,6 @@ use pgrx::pg_sys::{self, XLogRecPtr};
 
 const PAGE_SIZE: u64 = pg_sys::XLOG_BLCKSZ as u64;
 
-/// The index of `XactTruncationLock`, a macro that pgrx does not bind. PostgreSQL does not renumber its named locks.
-const XACT_TRUNCATION_LOCK: usize = 44;
-
 pub fn flush_position() -> XLogRecPtr {
     // SAFETY: recovery has ended; the timeline argument is optional.
     unsafe { pg_sys::GetFlushRecPtr(core::ptr::null_mut()) }
@@ -64,7 +61,7 @@ pub fn async_commit_position(xid: u32, next_xid: u64) -> XLogRecPtr {
     // SAFETY: as in pg_xact_status(), the lock prevents truncation between the range check and the lookup. After an
     // error, the abort of the (sub)transaction releases the lock.
     unsafe {
-        let lock = &raw mut (*pg_sys::MainLWLockArray.add(XACT_TRUNCATION_LOCK)).lock;
+        let lock = pgrx::XactTruncationLock!().get();
         pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_SHARED);
         let oldest = widen(compat::oldest_clog_xid().into_inner(), next_xid);
         let position = if (oldest..next_xid).contains(&widen(xid, next_xid)) {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks the content of the installed files, that they are installed by rename, and that no leftovers of an earlier
-# build are installed.
+# Checks the content of the installed files, that they are installed by rename, that no leftovers of an earlier build
+# are installed, and when the bindings are generated.
 . tests/harness/checks/helpers.sh
 . scripts/lib/setup.sh
 . scripts/lib/build.sh
@@ -9,13 +9,13 @@ unset REPLACE
 mkdir "$WORK/tree"
 cp -r scripts "$WORK/tree"
 # Stubs for the source tree, the server and cargo. The stub cargo "builds" the library by copying src/lib.rs, and
-# fails if that file says "broken".
+# fails if that file says "broken". It logs each generation of bindings.
 # shellcheck disable=SC2034
 ROOT=$WORK/tree TARGET=$WORK/tree/target LOGS=$WORK/tree/target/log
 mkdir -p "$ROOT/src" "$ROOT/sql/update" "$WORK/bin" "$WORK/lib" "$WORK/share/extension"
 touch "$ROOT"/{Cargo.lock,sql/update/withdrawn.sql}
 echo first >"$ROOT/src/lib.rs"
-echo 'version = "1.0.0"' >"$ROOT/Cargo.toml"
+lines 'version = "1.0.0"' 'pgrx = "1"' >"$ROOT/Cargo.toml"
 echo "default_version = '@CARGO_VERSION@'" >"$ROOT/idempotency.control"
 for name in views tables; do
     echo "sql/$name.sql" >>"$ROOT/sql/install_order.txt"
@@ -27,12 +27,17 @@ cat >"$WORK/bin/pg_config" <<STUB
 case \$1 in
 --version) cat $WORK/version ;;
 --pkglibdir) echo $WORK/lib ;;
---includedir-server) echo $WORK/bin ;;
+--includedir-server) echo $WORK/include ;;
+--cflags) cat $WORK/cflags ;;
 --sharedir) echo $WORK/share ;;
 esac
 STUB
 cat >"$WORK/bin/cargo" <<STUB
 #!/bin/bash
+if [ -n "\${PGRX_PG_SYS_EXTRA_TARGET_INFO_PATH:-}" ]; then
+    mkdir -p "\$PGRX_PG_SYS_EXTRA_TARGET_INFO_PATH" && echo generated >>"$WORK/generations"
+    exit
+fi
 mkdir -p "$TARGET"/{debug,release}
 cat "$ROOT/src/lib.rs" | tee "$TARGET"/{debug,release}/libidempotency.{so,dylib}
 ! grep -q broken "$ROOT/src/lib.rs"
@@ -40,12 +45,24 @@ STUB
 chmod +x "$WORK/bin/"*
 PATH=$WORK/bin:$PATH
 echo 'PostgreSQL 18.6' >"$WORK/version"
+echo -O2 >"$WORK/cflags"
+echo | save "$WORK/include/postgres.h"
 library=$WORK/lib/idempotency.so
 extension=$WORK/share/extension
 
 # A subshell, because a failed build exits.
 build() (install_extension "$WORK/bin/pg_config" "$@")
 script=$extension/idempotency--1.0.0.sql
+
+# As with 'sudo make install' before 'make', the user does not own the tree.
+as_other_user() (
+    printf '#!/bin/sh\necho %s\n' $(($(id -u) + 1)) | save "$WORK/other/id"
+    chmod +x "$WORK/other/id"
+    PATH=$WORK/other:$PATH "$ROOT/scripts/install.sh" "$@"
+)
+check_match "another user's installation asks for make" 'First run this without sudo: make ' "$(fails as_other_user install)"
+as_other_user uninstall
+check 'neither that nor uninstalling leaves a file in the tree' no "$(succeeds test -e "$TARGET")"
 
 check 'the first build succeeds' yes "$(succeeds build)"
 check 'the install script follows sql/install_order.txt' '-- views -- tables' "$(xargs <"$script")"
@@ -86,10 +103,28 @@ for file in src/lib.rs sql/tables.sql Cargo.toml Cargo.lock idempotency.control 
     check "a build is not reused after $file changes" no "$(is_reused)"
     build --release
 done
-"$ROOT/scripts/install.sh" install >/dev/null
+check 'another user can install what the owner has built' yes "$(succeeds as_other_user install)"
 check_match "the library of 'make install' is kept, even if it equals the last build" 'would replace' "$(fails build)"
 echo 'PostgreSQL 18.7' >"$WORK/version"
 check 'a build is not reused for another server' no "$(is_reused)"
+
+generations() { wc -l <"$WORK/generations"; }
+check 'all those builds have shared their bindings' 1 "$(generations)"
+(
+    eval "$("$ROOT/scripts/install.sh" env "$WORK/bin/pg_config")"
+    check "'make env' names those bindings" "$(echo "$TARGET"/pgrx/bindings-18-*)" "$PGRX_TARGET_INFO_PATH_PG18"
+    "$ROOT/scripts/install.sh" package >/dev/null
+    check "'make' uses them too, with the pg_config that 'make env' puts on the PATH" 1 "$(generations)"
+)
+echo '#define BLCKSZ 32768' >"$WORK/include/pg_config.h"
+REPLACE=1 build
+check 'other headers get new bindings' 2 "$(generations)"
+echo -funsigned-char >"$WORK/cflags"
+REPLACE=1 build
+check 'other compiler options get new bindings' 3 "$(generations)"
+sed -i 's/^pgrx = .*/pgrx = "2"/' "$ROOT/Cargo.toml"
+REPLACE=1 build
+check 'another version of pgrx gets new bindings' 4 "$(generations)"
 
 # An imitation of macOS: the PATH has only POSIX tools, a compiler, and a uname that reports Darwin.
 for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm sed sort tail tee xargs; do
@@ -97,7 +132,6 @@ for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm
 done
 printf '#!/bin/sh\necho Darwin\n' | tee "$WORK/bin/uname" >"$WORK/bin/cc"
 chmod +x "$WORK/bin/uname" "$WORK/bin/cc"
-touch "$WORK/bin/postgres.h"
 rm "$library"
 libraries_after() {
     PATH=$WORK/bin "$ROOT/scripts/install.sh" "$1" >/dev/null

@@ -3,7 +3,7 @@
 
 clippy_extension() {
     need_component clippy
-    pgrx_home "$MAJOR" "$PG_CONFIG"
+    use_bindings "$PG_CONFIG"
     cargo clippy --quiet --locked --all-targets --no-default-features --features "pg$MAJOR" -- -D warnings
 }
 

@@ -3,7 +3,6 @@
 # or why it cannot be built. It reuses the current build's dependencies, so only one crate is compiled.
 released_library() {
     local folder=$TARGET/released/$1 name=released_${1//./_} commit library script
-    if [ "$MAJOR" -ge 19 ] && [[ $1 = 0.[1-4].* ]]; then say "it does not support PostgreSQL $MAJOR" && return; fi
     commit=$(cat "$ROOT/tests/upgrade/$1/commit")
     library=$folder/$("$PG_CONFIG" --version --configure --pkglibdir | cksum | cut -d' ' -f1).so
     if [ ! -e "$library" ]; then
@@ -19,14 +18,13 @@ released_library() {
         cp "$ROOT"/Cargo.{toml,lock} "$folder/source"
         port_release "$commit" "$folder/source"
         # Distinct names keep Cargo from confusing the library and its build script with those of another release.
-        # Releases before 0.14.0 call that script link.rs, and those before 0.9.0 have none.
+        # Releases before 0.14.0 call that script link.rs.
         for script in "$folder/source/scripts/"{link,build}.rs; do
             [ ! -e "$script" ] || cp "$script" "$folder/source/scripts/$name.rs"
         done
         sed -i "/^build = /s/build\.rs/$name.rs/" "$folder/source/Cargo.toml"
-        [ -e "$folder/source/scripts/$name.rs" ] || sed -i '/^build = /d' "$folder/source/Cargo.toml"
         sed -i 's/^\[lib\]$/&\nname = "'"$name"'"/' "$folder/source/Cargo.toml"
-        pgrx_home "$MAJOR" "$PG_CONFIG"
+        use_bindings "$PG_CONFIG"
         logged "released-$1-$MAJOR" in_root cargo rustc --lib --crate-type cdylib --locked \
             --no-default-features --features "pg$MAJOR" --manifest-path "$folder/source/Cargo.toml" \
             --target-dir "$TARGET"
@@ -40,6 +38,11 @@ port_release() {
     # Since sha2 0.11, a digest has no hexadecimal format.
     find "$2/src" -name '*.rs' -exec sed -i \
         's/format!("{:x}", hash.finalize())/hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()/' {} +
+    # pgrx 0.20 has replaced these functions by translated C macros.
+    find "$2/src" -name '*.rs' -exec sed -i -E 's/(pgrx::)?(pg_sys::)?check_for_interrupts!/pgrx::check_for_interrupts/
+        s/(pgrx|pg_sys)::(varsize_any|set_varsize_4b|varatt_is_4b_u|heap_tuple_get_struct)\b/crate::pgrx_0_19::\2/g' {} +
+    cp "$ROOT/tests/upgrade/lib/pgrx_0_19.rs" "$2/src"
+    say 'mod pgrx_0_19;' >>"$2/src/lib.rs"
 }
 # In a container, another user may own the clone, which Git rejects by default.
 released_git() { git -c safe.directory="$ROOT" -C "$ROOT" "$@"; }
