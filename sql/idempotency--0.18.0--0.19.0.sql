@@ -122,6 +122,9 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.18.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
+    'Internal: returns no rows; exists because dumps grant privileges on it';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default

@@ -5,7 +5,7 @@ use crate::grant::Access;
 use crate::once::permission;
 use crate::pg::call::FunctionCall;
 use crate::store::counters;
-use crate::value::{Row, Value};
+use crate::value::Value;
 use pgrx::pg_sys::Datum;
 
 sql_functions! {
@@ -13,54 +13,34 @@ sql_functions! {
     idempotency_counters_0_1() = idempotency_counters;
 }
 
-/// Returns the rows of `idempotency_metrics`: one per operation, or one with the reason why calls are not counted.
+const NO_ROWS: [[Value<'static>; 0]; 0] = [];
+
+/// Returns the rows of `idempotency_metrics`: one per operation, or none unless the caller may read every scope. If
+/// calls are not counted, returns a single row whose last column gives the reason.
 fn idempotency_call_counts(call: &FunctionCall<'_>) -> Result<Datum> {
-    Ok(call.rows(counter_rows(call)?.iter().map(Vec::as_slice)))
-}
-
-/// Returns the counters to a database that still has the 0.3.0 view, which has no `without_key` column. That count is
-/// returned as text in the last column, which otherwise gives the reason why the counters are unavailable.
-fn idempotency_counters(call: &FunctionCall<'_>) -> Result<Datum> {
-    let mut rows = counter_rows(call)?;
-    for row in &mut rows {
-        // The removal shifts the last column, the reason, to this index.
-        if let Value::Bigint(without_key) = row.remove(WITHOUT_KEY_INDEX) {
-            row[WITHOUT_KEY_INDEX] =
-                Value::Text(call.memory().text(without_key.to_string().as_bytes()));
-        }
-    }
-    Ok(call.rows(rows.iter().map(Vec::as_slice)))
-}
-
-/// The index of column `without_key`, which follows the operation, the start time, the counts and the oldest replay.
-const WITHOUT_KEY_INDEX: usize = counters::KINDS + 3;
-
-/// Returns one row of counters per operation, or no rows unless the caller may read every scope. If calls are not
-/// counted, returns a single row whose last column gives the reason.
-fn counter_rows<'a>(call: &FunctionCall<'a>) -> Result<Vec<Row<'a>>> {
     let text = |text: &[u8]| Value::Text(call.memory().text(text));
     if !permission::has_access(call, Access::Read, None)? {
-        return Ok(Vec::new());
+        return Ok(call.rows(NO_ROWS));
     }
     let bigint = |count: u64| Value::Bigint(i64::try_from(count).unwrap_or(i64::MAX));
     Ok(match counters::for_current_database() {
-        Ok(operations) => operations
-            .iter()
-            .map(|(operation, totals)| {
-                let mut row = vec![text(operation), Value::Timestamp(totals.since)];
-                row.extend(totals.counts.map(bigint));
-                row.extend([
-                    bigint(totals.oldest_replay),
-                    bigint(totals.without_key),
-                    Value::Null,
-                ]);
-                row
-            })
-            .collect(),
+        Ok(operations) => call.rows(operations.iter().map(|(operation, totals)| {
+            let [outcomes @ .., without_key] = totals.counts.map(bigint);
+            let mut row = vec![text(operation), Value::Timestamp(totals.since)];
+            row.extend(outcomes);
+            row.extend([bigint(totals.oldest_replay), without_key, Value::Null]);
+            row
+        })),
         Err(reason) => {
-            let mut row = vec![Value::Null; WITHOUT_KEY_INDEX + 1];
+            // The operation, the start time, the counts and the oldest replay.
+            let mut row = vec![Value::Null; counters::KINDS + 3];
             row.push(text(reason.as_bytes()));
-            vec![row]
+            call.rows([row])
         }
     })
+}
+
+/// Returns no rows. The symbol must exist, because the scripts of every release declare a function with it.
+fn idempotency_counters(call: &FunctionCall<'_>) -> Result<Datum> {
+    Ok(call.rows(NO_ROWS))
 }

@@ -109,7 +109,8 @@ thread_local! {
 }
 
 impl Installation {
-    /// Returns the installation that `function` belongs to, from the cache if that is still valid.
+    /// Returns the installation that `function` belongs to, from the cache if that is still valid. Fails with 55000
+    /// if its version is too old for this library.
     pub fn lookup(function: Oid) -> Result<Rc<Installation>> {
         let namespace = extension::schema_of_function(function);
         let cached = CURRENT.with_borrow(Option::clone);
@@ -121,6 +122,14 @@ impl Installation {
         }
         let extension = extension::extension_of_function(function);
         let installation = Rc::new(Installation::from_catalog(extension, namespace)?);
+        if let Some(version) = extension::version(extension).filter(|version| is_too_old(version)) {
+            // The release's own install script may continue, so that the result can be updated.
+            return if extension::is_running_script(extension) {
+                Ok(installation)
+            } else {
+                Err(Error::old_schema(version))
+            };
+        }
         // Do not cache the result if a table is missing: ALTER EXTENSION ADD can supply the table without sending a
         // cache invalidation.
         let is_table = |table: &TableLookup| matches!(table, TableLookup::Table(_));
@@ -311,6 +320,11 @@ impl Installation {
         };
         Err(error.in_table(schema, table))
     }
+}
+
+/// Whether `version` is a release before 0.9.0, whose schema lacks objects that this library uses.
+fn is_too_old(version: &str) -> bool {
+    matches!(version.as_bytes(), [b'0', b'.', b'0'..=b'8', b'.', ..])
 }
 
 /// Looks up a table by name, and reports it as missing unless it is a member of the extension. The schema is that of

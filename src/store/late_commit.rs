@@ -9,7 +9,6 @@ use crate::pg::{roles, transaction};
 use crate::store::installation::Installation;
 use crate::store::plans::{self, RunAs};
 use crate::store::statements::Action;
-use crate::store::statements::late::{self, LateColumns};
 use crate::value::Value;
 use core::cell::Cell;
 
@@ -85,24 +84,18 @@ fn insert_transaction_ids(installation: &Installation, is_prepared: bool, earlie
         } else {
             Value::Timestamp(transaction::clock())
         };
-        let columns = LateColumns::lookup(table.oid);
-        // Store the IDs as a range. Version 0.1.0 has no ranges, and needs `Action::InsertLate`: one row per ID.
-        let generate = || late::insert(&installation.schema, columns.has_periods);
-        let range_insert = columns.has_ranges.then(generate);
         let arguments = [
             Value::Text(memory.text(&ids)),
             seen_at,
             Value::Timestamp(earliest_time),
         ];
-        let parameter_count = if range_insert.is_some() { 3 } else { 2 };
         let run = StatementRun {
-            arguments: &arguments[..parameter_count],
+            arguments: &arguments,
             result_types: &[],
             table: installation.named_table(table),
         };
-        let plan = |connection: &_| match &range_insert {
-            Some(statement) => plans::lookup_generated(connection, installation, statement),
-            None => plans::lookup(connection, installation, Action::InsertLate, RunAs::Owner),
+        let plan = |connection: &_| {
+            plans::lookup(connection, installation, Action::InsertLate, RunAs::Owner)
         };
         // An error returned here means that `idempotency_late_transaction` was replaced concurrently. It can be
         // ignored, because purges no longer read the old table.

@@ -8,7 +8,7 @@
 
 mod accounts;
 mod attempts;
-pub mod late;
+mod late;
 mod maintenance;
 mod messages;
 pub mod purge;
@@ -89,7 +89,7 @@ pub fn build(action: Action, schema: &str) -> Statement {
         Action::Grants => maintenance::GRANTS,
         Action::ForgetRequests => maintenance::FORGET_REQUESTS,
         Action::SyncGrants => maintenance::SYNC_GRANTS,
-        Action::InsertLate => maintenance::INSERT_LATE,
+        Action::InsertLate => late::INSERT,
         Action::Attempt(action) => attempts::statement(action),
         Action::Purge(action) => return purge::statement(action, &schema),
     };

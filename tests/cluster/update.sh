@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# A cluster on an earlier release works before and after the update, and a manually distributed one can be converted.
+# A cluster on an earlier release can be updated, and a manually distributed one can be converted. Since 0.9.0, it also
+# works before the update.
 . tests/cluster/nodes.sh
 join_nodes "${WORKERS[@]}"
 
@@ -27,13 +28,24 @@ check_calls() {
     check_match "explain_request works $1" '^Completed at ' "$(as_keeper -c "SELECT explain_request('s', 'op:v1', '$1')")"
 }
 
+# The library rejects a schema before 0.9.0, so the record of the debit that check_calls repeats is inserted instead.
+load_debit() {
+    setup -c 'UPDATE account SET balance = 900' -c "INSERT INTO request_result (account_id, operation, request_key, request, response)
+        VALUES (1, 'debit:v1', 'k', '{\"amount\": 100}', '{\"balance\": 900}')"
+    for node in "${NODES[@]}"; do
+        check_match "$release: a call asks for the update" "has version $release" \
+            "$(PGUSER=app fails on "$node" -c "SELECT debit_once(1, 'k', 100)")"
+    done
+}
+label_as() { on_every_node -c "UPDATE pg_extension SET extversion = '$1' WHERE extname = 'idempotency'"; }
+
 # These releases had no distribute_idempotency(), so their users distributed each table and function.
 manual_setup=tests/cluster/manual_setup.sql
 for release in 0.2.0 0.1.0; do
     create_release
     setup -f $manual_setup -c 'INSERT INTO account VALUES (1, 1000)'
     PGUSER=keeper on_every_node -c "INSERT INTO operation_contract (operation, retention) VALUES ('op:v1', '30 days')"
-    check_calls 'before the update'
+    load_debit
 
     # As the changelog says, the updates up to 0.3.0 commit one by one.
     if [ $release = 0.1.0 ]; then
@@ -54,17 +66,26 @@ for release in 0.2.0 0.1.0; do
     setup -c 'DROP EXTENSION idempotency CASCADE'
 done
 
-for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0 0.10.0 0.17.0; do
+for release in 0.3.0 0.4.0 0.5.0 0.6.0 0.7.0 0.8.0 0.9.0 0.10.0 0.18.0; do
     create_release
+    # distribute_idempotency() calls the library.
+    if [[ $release = 0.[3-8].0 ]]; then label_as 0.9.0; fi
     distribute
     PGUSER=keeper setup -c 'INSERT INTO account VALUES (1, 1000)' -c "SELECT configure_operation('op:v1', '{\"retention\": \"30 days\"}'),
         grant_idempotency('app', 'use', '{*}'), grant_idempotency('app', 'read', '{*}')"
-    check_calls 'before the update'
+    if [[ $release = 0.[3-8].0 ]]; then
+        label_as $release
+        load_debit
+        keys=6
+    else
+        check_calls 'before the update'
+        keys=11
+    fi
 
     update
     check_calls 'after the update'
     for node in "${NODES[@]}"; do
-        check 'the views list the keys of both rounds' 'keys=11 attention=0' "$(PGUSER=app named on "$node" \
+        check 'the views list every key' "keys=$keys attention=0" "$(PGUSER=app named on "$node" \
             -c 'SELECT count(*) AS keys FROM idempotency_keys' -c 'SELECT count(*) AS attention FROM idempotency_attention')"
         check 'planner support remains' 3 "$(on "$node" -c "SELECT count(*) FROM pg_proc
             WHERE prosupport <> 0 AND proname IN ('debit_once', 'accept_message', 'accept_position')")"

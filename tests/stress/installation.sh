@@ -41,13 +41,13 @@ cluster_alarms() {
 }
 
 # start_faulty_server: starts a server of INSTALLATION with a new database. It also has the install script of release
-# 0.1.0, so that the 'update' fault can replace the library and update the extension.
+# 0.9.0, so that the 'update' fault can replace the library and update the extension.
 start_faulty_server() {
     local extension
     extension=$("$INSTALLATION" --sharedir)/extension
     install -m 644 "$(installed_library "$PG_CONFIG")" "$(installed_library "$INSTALLATION")"
     install -m 644 "$("$PG_CONFIG" --sharedir)"/extension/idempotency* "$extension"
-    install -m 644 "$ROOT/tests/upgrade/0.1.0/idempotency--0.1.0.sql" "$extension"
+    install -m 644 "$ROOT/tests/upgrade/0.9.0/idempotency--0.9.0.sql" "$extension"
     # The test kills its server repeatedly. Any signal but SIGKILL still counts as a crash.
     export PG_CONFIG=$INSTALLATION KEEP_SERVER_LOG=faults-$MAJOR LOG_ALARM=${LOG_ALARM/by signal/by signal [^9]}
     cluster_start "$PG_CONFIG" "${TEST_SETTING:-}"

@@ -39,10 +39,8 @@ wait_for_100_calls() {
     wait_for t sql -c "SELECT last_value > $before + 100 FROM calls"
 }
 
-# The update gives accept_message() a planner support function, which the old library must serve too. Libraries before
-# 0.3.0 lack its symbol, so the changelog tells their users to reconnect.
+# The update can give accept_message() a planner support function, which the old library must serve too.
 check_messages() {
-    case ${RELEASE##*/} in 0.[12].0) return ;; esac
     in_session "EXECUTE accept('$1'); EXECUTE accept('$1'); SELECT accept_position('live', '$1', 1)" >"$WORK/output"
     check "the old session accepts messages $1" 'accept_message=t accept_message=f accept_position=t' \
         "$(paste -sd ' ' "$WORK/output")"

@@ -47,5 +47,6 @@ copy_database earlier updated_after
 sql -c "$UPDATE"
 sync_grants -d updated_after
 sync_grants -d updated_before
-for database in earlier updated_after updated_before current; do check_replays $database; done
+if is_served; then check_replays earlier; fi
+for database in updated_after updated_before current; do check_replays $database; done
 check_restore_and_drop_roles updated_after updated_before

@@ -1,7 +1,6 @@
 -- The metrics of each operation. The notes at the top of views.sql apply here too.
 
--- This function is kept because dumps grant privileges on it. Unlike idempotency_call_counts(), it has no column
--- without_key, so while calls are counted, it returns that count as text in not_counted_because.
+-- A dump that grants privileges on this function would not restore without it.
 CREATE FUNCTION @extschema@.idempotency_counters() RETURNS TABLE (
     operation text,
     counted_since timestamptz,
@@ -18,7 +17,7 @@ CREATE FUNCTION @extschema@.idempotency_counters() RETURNS TABLE (
 LANGUAGE c STABLE PARALLEL UNSAFE ROWS 20
 AS 'MODULE_PATHNAME', 'idempotency_counters_0_1';
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
-    'Internal: earlier form of idempotency_call_counts(), which dumps may still grant';
+    'Internal: returns no rows; exists because dumps grant privileges on it';
 
 -- Returns this server's counters from shared memory, one row per operation. The comments on the columns of
 -- idempotency_metrics describe them. oldest_replay is the age of the oldest replayed record, in microseconds.

@@ -91,8 +91,8 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
      CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
                                 OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
-     -- The level operate includes support. Otherwise ask for support only if some role has that level, because a
-     -- session that still runs the library of 0.1.0 does not recognize it.
+     -- The level operate includes support. Checking support alone would suffice, but an update across several versions
+     -- could deadlock if it replaced a view.
      CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
                                      WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
                                                    WHERE g.access = 'support')

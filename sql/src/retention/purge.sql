@@ -263,7 +263,7 @@ COMMENT ON FUNCTION @extschema@.reset_purge_summaries() IS
 -- Both editions.
 CREATE VIEW @extschema@.idempotency_purge_progress WITH (security_barrier) AS
     SELECT p.relation::text AS table_name, p.started_at, p.finished_at,
-           -- The difference can be negative: a session with the library of 0.2.0 does not reset blocks_skipped.
+           -- GREATEST is not needed, but an update across several versions could deadlock if it replaced a view.
            GREATEST(p.blocks_total - p.blocks_skipped, 0) AS blocks_total,
            GREATEST(p.blocks_read - p.blocks_skipped, 0) AS blocks_read,
            p.records_purged, p.blocks_skipped

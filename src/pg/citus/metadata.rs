@@ -75,8 +75,8 @@ pub fn can_log_in() -> bool {
     syscache::attribute(cache, roles::current_user(), column, to_bool) == Some(true)
 }
 
-/// Returns the OID of the function with this signature, or `None` if the installed version of the extension lacks the
-/// function or the current user lacks EXECUTE on it.
+/// Returns the OID of the function with this signature, or `None` if it does not exist or the current user lacks
+/// EXECUTE on it.
 pub fn callable_function(schema: &str, signature: &str) -> Option<Oid> {
     let query = "SELECT f::oid::int8 FROM to_regprocedure(format('%I.%s', $1, $2)) AS f
                   WHERE has_function_privilege(f, 'EXECUTE')";

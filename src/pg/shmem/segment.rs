@@ -13,7 +13,7 @@ pub type Words = [AtomicU64; WORD_COUNT];
 
 /// The name of the shared memory segment. Change the name whenever the segment's layout changes, because sessions that
 /// loaded an older version of the library can still be attached.
-const NAME: &CStr = c"idempotency counters 1";
+const NAME: &CStr = c"idempotency counters 2";
 
 /// Since PostgreSQL 17 any session can attach to a named dynamic shared memory segment.
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]

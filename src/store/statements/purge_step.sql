@@ -15,9 +15,7 @@ WITH contracts AS MATERIALIZED (
            {schema}.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
       FROM {schema}.operation_contract AS c
      WHERE c.retention IS NOT NULL AND {operations}
-       -- The same as idempotency_are_positive(), which is missing before 0.4.0.
-       AND LEAST(date_part('epoch', c.retention), date_part('epoch', c.tombstone_retention),
-                 date_part('epoch', c.retry_window), date_part('epoch', c.lease)) > 0
+       AND {schema}.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
        FOR SHARE SKIP LOCKED
 ), terms AS MATERIALIZED (
     -- Retention counts from the commit. A record stored at or after cutoff may have committed too late to have expired.

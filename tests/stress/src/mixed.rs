@@ -98,12 +98,8 @@ pub async fn play(load: Load) -> Result<Vec<String>> {
             .await?;
     }
     if faults.contains(Fault::Purge) {
-        // Falls back like `OPERATIONS_DEFINED`.
-        let retention = r#"DO $$ BEGIN
-            PERFORM configure_operation('deposit:v1', '{"retention": "1 second", "tombstone_retention": "1000 years"}');
-        EXCEPTION WHEN undefined_function THEN
-            PERFORM define_operation('deposit:v1', retention => '1 second', tombstone_retention => '1000 years');
-        END $$"#;
+        let retention = r#"SELECT configure_operation('deposit:v1',
+            '{"retention": "1 second", "tombstone_retention": "1000 years"}')"#;
         control.batch(retention).await?;
     }
 

@@ -135,7 +135,7 @@ impl Worker {
         }
     }
 
-    /// Whether the database starts at the extension's first release.
+    /// Whether the database starts at an old release of the extension.
     fn may_lack_functions(&self) -> bool {
         self.target.edition == Edition::Extension && self.faults.contains(Fault::Update)
     }

@@ -13,12 +13,8 @@ use crate::session::{Outcome, Row};
 
 /// One non-repeatable and one repeatable operation.
 const OPERATIONS: [&str; 2] = ["once:v1", "again:v1"];
-/// Before the fault `Update`, the database has the first release, which lacks `configure_operation`.
-pub const OPERATIONS_DEFINED: &str = r#"DO $$ BEGIN
-    PERFORM configure_operation('once:v1', '{}'), configure_operation('again:v1', '{"repeatable": true}');
-EXCEPTION WHEN undefined_function THEN
-    PERFORM define_operation('once:v1'), define_operation('again:v1', repeatable => true);
-END $$"#;
+pub const OPERATIONS_DEFINED: &str = r#"SELECT configure_operation('once:v1', '{}'),
+    configure_operation('again:v1', '{"repeatable": true}')"#;
 const KEYS: usize = 40;
 /// The window of keys in use advances by one key after this many transactions.
 const TRANSACTIONS_A_KEY: usize = 4;

@@ -58,7 +58,7 @@ pub enum Fault {
     Promote,
     /// The synchronous standby misses a commit, the client retries, and then the standby is promoted.
     Unreplicated,
-    /// The library is replaced, and the extension updated from its first release; or the SQL edition is rerun.
+    /// The library is replaced, and the extension updated from version 0.9.0; or the SQL edition is rerun.
     Update,
 }
 

@@ -32,7 +32,7 @@ pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
         insist(client, &edition.install_script("")?).await?;
         return Ok(1);
     }
-    if !has_first_release(client).await? {
+    if !has_old_release(client).await? {
         return Ok(0);
     }
     let row = client
@@ -50,8 +50,8 @@ pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
     Ok(1)
 }
 
-/// Whether the server can install version 0.1.0. Only an installation prepared for this test has that script.
-pub async fn has_first_release(client: &Client) -> Result<bool> {
-    let versions = "SELECT count(*) FROM pg_available_extension_versions WHERE name = 'idempotency' AND version = '0.1.0'";
+/// Whether the server can install version 0.9.0. Only an installation prepared for this test has that script.
+pub async fn has_old_release(client: &Client) -> Result<bool> {
+    let versions = "SELECT count(*) FROM pg_available_extension_versions WHERE name = 'idempotency' AND version = '0.9.0'";
     Ok(client.query_one(versions, &[]).await?.get::<_, i64>(0) > 0)
 }

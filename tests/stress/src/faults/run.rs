@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::replace::has_first_release;
+use super::replace::has_old_release;
 use super::{Fault, Faults, Server};
 use crate::bad_input::BAD_INPUTS;
 use crate::counts::Counts;
@@ -103,11 +103,11 @@ async fn play_rounds(
     Ok(Vec::new())
 }
 
-/// Returns the VERSION clause for CREATE EXTENSION: 0.1.0 if the `Update` fault is enabled and the server has it.
+/// Returns the VERSION clause for CREATE EXTENSION: 0.9.0 if the `Update` fault is enabled and the server has it.
 async fn first_version(load: &Load) -> Result<&'static str> {
     let is_updated = load.faults.contains(Fault::Update);
-    let has_it = is_updated && has_first_release(&load.target.connect().await?).await?;
-    Ok(if has_it { "VERSION '0.1.0'" } else { "" })
+    let has_it = is_updated && has_old_release(&load.target.connect().await?).await?;
+    Ok(if has_it { "VERSION '0.9.0'" } else { "" })
 }
 
 /// Keeps a progress line updated on the terminal.

@@ -33,13 +33,13 @@ BEGIN
       INTO keys, bodies FROM public.idempotency_keys;
     SELECT string_agg(concat_ws(' ', kind, scope), ', ' ORDER BY kind COLLATE "C", scope) INTO attention FROM public.idempotency_attention;
     SELECT count(*) FROM public.idempotency_metrics INTO metrics;
-    SELECT least(count(*), 1) FROM public.idempotency_counters() INTO counters;
+    SELECT least(count(*), 1) FROM public.idempotency_call_counts() INTO counters;
 END $$;
 GRANT USAGE ON SCHEMA t TO PUBLIC;
 
 SET ROLE idempotency_test_none;
 SELECT code, message FROM unnest(ARRAY['TABLE idempotency_keys', 'TABLE idempotency_attention', 'TABLE idempotency_metrics', 'TABLE idempotency_estimate',
-    'SELECT idempotency_counters()', $$SELECT explain_request('ada', 'visit:v1', 'unknown')$$, 'SELECT verify_idempotency()']) AS s, t.attempt(s);
+    'SELECT idempotency_call_counts()', $$SELECT explain_request('ada', 'visit:v1', 'unknown')$$, 'SELECT verify_idempotency()']) AS s, t.attempt(s);
 SET ROLE idempotency_test_app;
 SELECT code, message FROM unnest(ARRAY['TABLE idempotency_keys', 'TABLE idempotency_attention', 'TABLE idempotency_metrics',
     $$SELECT explain_request('ada', 'visit:v1', 'unknown')$$]) AS s, t.attempt(s);
