@@ -18,6 +18,7 @@ done
 ACTION=$1
 PG_CONFIG=$(command -v "${2:-pg_config}") ||
     die "PG_CONFIG: ${2:-pg_config} is not a program; specify the server with: make $ACTION PG_CONFIG=/path/to/pg_config"
+"$PG_CONFIG" --version >/dev/null
 MAJOR=$(pg_config_major "$PG_CONFIG")
 is_supported "$MAJOR" || die "PostgreSQL $MAJOR is not supported; the supported versions are $SUPPORTED_VERSIONS"
 
@@ -68,6 +69,9 @@ env)
     prepare >&2
     use_bindings "$PG_CONFIG" >&2
     for name in $PGRX_VARIABLES; do say "export $name=$(quoted "$(printenv "$name")")"; done
+    # cargo-pgrx needs this directory, which 'cargo pgrx init' would create.
+    # shellcheck disable=SC2016
+    say 'mkdir -p "${PGRX_HOME:-$HOME/.pgrx}"'
     # 'cargo pgrx install' and 'cargo pgrx package' use the pg_config on the PATH.
     say "PATH=$(quoted "${PGRX_PG_CONFIG_PATH%/*}"):\$PATH"
     ;;

@@ -310,6 +310,22 @@ pub unsafe fn update(
     }
 }
 
+/// The attributes of a tuple descriptor, including dropped ones. pgrx's `TupleDescAttr!` would cost a `sigsetjmp`.
+///
+/// # Safety
+/// The descriptor outlives the result.
+pub unsafe fn columns<'d>(descriptor: pg_sys::TupleDesc) -> &'d [pg_sys::FormData_pg_attribute] {
+    // SAFETY: `natts` attributes follow the descriptor. Since PostgreSQL 18 they come after `natts` compact attributes.
+    unsafe {
+        let count = (*descriptor).natts as usize;
+        #[cfg(not(any(feature = "pg15", feature = "pg16", feature = "pg17")))]
+        let first = (*descriptor).compact_attrs.as_ptr().add(count).cast();
+        #[cfg(any(feature = "pg15", feature = "pg16", feature = "pg17"))]
+        let first = (*descriptor).attrs.as_ptr();
+        core::slice::from_raw_parts(first, count)
+    }
+}
+
 /// Defines an `ExecutorCheckPerms_hook` that passes the range table to `$callback`.
 #[cfg(any(test, feature = "pg_test"))]
 macro_rules! check_permissions_hook {

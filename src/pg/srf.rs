@@ -3,7 +3,7 @@
 use crate::pg::call::FunctionCall;
 use crate::pg::composite::AlteredResultType;
 use crate::pg::spi::Connection;
-use crate::pg::{errors, values};
+use crate::pg::{compat, errors};
 use crate::value::Value;
 use core::ffi::c_long;
 use core::ptr::{null, null_mut};
@@ -24,7 +24,7 @@ pub fn return_queries(call: &FunctionCall<'_>, queries: &[CString]) -> Datum {
     // The tuples are stored only if their column types match the result descriptor.
     unsafe {
         let rsinfo = (*call.fcinfo).resultinfo.cast::<pg_sys::ReturnSetInfo>();
-        let column_types = |descriptor| values::columns(descriptor).iter().map(|c| c.atttypid);
+        let column_types = |descriptor| compat::columns(descriptor).iter().map(|c| c.atttypid);
         for query in queries {
             // The query has no parameters. Its cursor is unnamed and read-only, and is fetched forward.
             let plan = pg_sys::SPI_prepare_cursor(

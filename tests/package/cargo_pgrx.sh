@@ -5,6 +5,7 @@ extension=$("$PG_CONFIG" --sharedir)/extension
 
 run_make uninstall
 setup_cargo_pgrx
+export PGRX_HOME=$WORK/pgrx
 cargo_pgrx() (eval "$(run_make env)" && cd "$SOURCE" && cargo pgrx "$@")
 check_match 'a server other than that of make env is rejected' 'has chosen the server' \
     "$(fails cargo_pgrx install --release --pg-config "$PG_CONFIG")"

@@ -111,14 +111,21 @@ check 'a build is not reused for another server' no "$(is_reused)"
 generations() { wc -l <"$WORK/generations"; }
 check 'all those builds have shared their bindings' 1 "$(generations)"
 (
+    export PGRX_HOME=$WORK/pgrx
     eval "$("$ROOT/scripts/install.sh" env "$WORK/bin/pg_config")"
     check "'make env' names those bindings" "$(echo "$TARGET"/pgrx/bindings-18-*)" "$PGRX_TARGET_INFO_PATH_PG18"
     "$ROOT/scripts/install.sh" package >/dev/null
     check "'make' uses them too, with the pg_config that 'make env' puts on the PATH" 1 "$(generations)"
+    ROOT=$WORK/second
+    mkdir "$ROOT"
+    cp -r "$WORK"/tree/{scripts,Cargo.toml} "$ROOT"
+    use_bindings "$(command -v pg_config)"
+    check 'a second tree keeps the server, instead of calling that pg_config from itself' "$WORK/bin/pg_config" "$SERVER_PG_CONFIG"
 )
-echo '#define BLCKSZ 32768' >"$WORK/include/pg_config.h"
+echo '#define BLCKSZ 32768' >"$WORK/pg_config.h"
+ln -s "$WORK/pg_config.h" "$WORK/include"
 REPLACE=1 build
-check 'other headers get new bindings' 2 "$(generations)"
+check 'other headers get new bindings, also behind a symbolic link' 2 "$(generations)"
 echo -funsigned-char >"$WORK/cflags"
 REPLACE=1 build
 check 'other compiler options get new bindings' 3 "$(generations)"
@@ -132,7 +139,7 @@ for tool in cat chmod cksum cmp cp dirname find grep head id ln make mkdir mv rm
 done
 printf '#!/bin/sh\necho Darwin\n' | tee "$WORK/bin/uname" >"$WORK/bin/cc"
 chmod +x "$WORK/bin/uname" "$WORK/bin/cc"
-rm "$library"
+rm "$library" "$library.temporary"
 libraries_after() {
     PATH=$WORK/bin "$ROOT/scripts/install.sh" "$1" >/dev/null
     ls "$WORK/lib"

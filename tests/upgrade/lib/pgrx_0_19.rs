@@ -1,8 +1,8 @@
 //! The functions of pgrx 0.19 that releases up to 0.18.0 call, for `released_library.sh`.
 
-#![allow(dead_code, unsafe_code)]
+#![allow(dead_code, non_snake_case, unsafe_code)]
 
-use pgrx::pg_sys::{HeapTuple, varlena};
+use pgrx::pg_sys::{HeapTuple, HeapTupleHeader, TransactionId, varlena};
 
 pub unsafe fn varsize_any(value: *const varlena) -> usize {
     unsafe { pgrx::VARSIZE_ANY!(value).get() as usize }
@@ -18,4 +18,8 @@ pub unsafe fn varatt_is_4b_u(value: *const varlena) -> bool {
 
 pub unsafe fn heap_tuple_get_struct<T>(tuple: HeapTuple) -> *mut T {
     unsafe { pgrx::GETSTRUCT!(tuple).get().cast() }
+}
+
+pub unsafe fn HeapTupleHeaderGetXmin(header: HeapTupleHeader) -> TransactionId {
+    unsafe { pgrx::HeapTupleHeaderGetXmin!(header).into() }
 }

@@ -40,7 +40,7 @@ port_release() {
         's/format!("{:x}", hash.finalize())/hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()/' {} +
     # pgrx 0.20 has replaced these functions by translated C macros.
     find "$2/src" -name '*.rs' -exec sed -i -E 's/(pgrx::)?(pg_sys::)?check_for_interrupts!/pgrx::check_for_interrupts/
-        s/(pgrx|pg_sys)::(varsize_any|set_varsize_4b|varatt_is_4b_u|heap_tuple_get_struct)\b/crate::pgrx_0_19::\2/g' {} +
+        s/(pgrx|pg_sys)::(varsize_any|set_varsize_4b|varatt_is_4b_u|heap_tuple_get_struct|HeapTupleHeaderGetXmin)\b/crate::pgrx_0_19::\2/g' {} +
     cp "$ROOT/tests/upgrade/lib/pgrx_0_19.rs" "$2/src"
     say 'mod pgrx_0_19;' >>"$2/src/lib.rs"
 }
