@@ -14,7 +14,7 @@ done
 choose_servers "$@"
 [ ${#REST[@]} -eq 0 ] || die "unknown argument '${REST[*]}'"
 say "idempotency: a short demonstration on a temporary PostgreSQL ${VERSIONS[*]} server."
-say "The first run downloads and builds its dependencies (about five minutes and 4 GB of memory); later runs take seconds."
+say "The first run downloads and builds its dependencies (about five minutes); later runs take seconds."
 say ""
 lock_tree
 servers_setup
