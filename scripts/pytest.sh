@@ -13,6 +13,8 @@ install_pytest() {
     logged pytest pip_folder "$TOOLS/pytest" -r tests/requirements.txt
     cp tests/requirements.txt "$TOOLS/pytest"
 }
+# pytest hides the output of the build.
+[ -e "$TARGET/pgrx" ] || say "$FIRST_BUILD" >&2
 setup_python
 locked pytest install_pytest
 # Without -c, pytest would search for its configuration near the path that follows --pg-config.
