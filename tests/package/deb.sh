@@ -19,7 +19,7 @@ check 'the package has the install script, all update scripts, and replacements 
     "$( (cd "$SOURCE/sql" && ls idempotency--*--*.sql && printf 'idempotency--%s.sql\n' "$VERSION" 0.{1..4}.0) | sort)" \
     "$(cd "$extension" && printf '%s\n' idempotency--*.sql | sort)"
 copyright=$files/usr/share/doc/postgresql-$MAJOR-idempotency/copyright
-for crate in pgrx sha2 foldhash std; do
+for crate in pgrx sha2 memchr std; do
     check "the copyright file covers the linked crate $crate" yes \
         "$(succeeds grep -qE "^Files: vendor/${crate}[-/]" "$copyright")"
 done
