@@ -26,6 +26,18 @@ SELECT set_config('idempotency_update.ddl_propagation', current_setting('citus.e
        set_config('citus.enable_ddl_propagation', 'off', true)
   FROM pg_extension WHERE extname = 'citus';
 
+DO $do$
+BEGIN
+    CREATE FUNCTION @extschema@.idempotency_is_loaded() RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'idempotency_debit_batch_0_19';
+    DROP FUNCTION @extschema@.idempotency_is_loaded();
+EXCEPTION WHEN undefined_function THEN
+    RAISE EXCEPTION USING ERRCODE = 'object_not_in_prerequisite_state',
+        MESSAGE = 'this session has the library of an earlier version of "idempotency"',
+        HINT = 'Update from a new session. If idempotency is in shared_preload_libraries, restart the server first.';
+END
+$do$;
+
 -- Application transactions lock these relations in any order, and one of them could be the victim of a deadlock. So
 -- only the first lock is awaited in full; if another is busy, all are released and that one is taken first.
 DO $do$
@@ -33,7 +45,12 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
+        $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
+        $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.request_result IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.processed_message IN ACCESS SHARE MODE$command$,
+        $command$LOCK TABLE ONLY @extschema@.accepted_message IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -68,12 +85,23 @@ DECLARE
     problem text;
 BEGIN
     FOR relation, is_altered, columns IN VALUES
+        ('@extschema@.idempotency_record', false, '{{scope,text}, {operation,text}, {request_key,text}, {state,text},
+            {request,jsonb}, {response,jsonb}, {http_status,int4}, {sqlstate,text}, {message,text}, {detail,text},
+            {hint,text}, {comparison,jsonb}, {created_at,timestamptz}, {completed_at,timestamptz}, {attempt,int4},
+            {token,uuid}, {lease_until,timestamptz}, {recovery_point,text}, {recovery_data,jsonb},
+            {provider_key,text}}'),
         ('@extschema@.operation_contract', false, '{{operation,text}, {retention,interval},
             {tombstone_retention,interval}, {retry_window,interval}, {save_refusals,bool}, {refusal_sqlstates,text[]},
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}'),
+        ('@extschema@.request_result', false, '{{account_id,int8}, {operation,text}, {request_key,text},
+            {request,jsonb}, {response,jsonb}, {created_at,timestamptz}}'),
+        ('@extschema@.processed_message', false, '{{subscriber,text}, {message_id,uuid}, {account_id,int8},
+            {amount,int8}, {message,jsonb}, {processed_at,timestamptz}}'),
+        ('@extschema@.accepted_message', false, '{{subscriber,text}, {message_id,text}, {message,jsonb},
+            {comparison,jsonb}, {accepted_at,timestamptz}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -122,10 +150,250 @@ SELECT set_config('idempotency_update.support',
 
 -- Steps of the update from 0.18.0 that cannot be derived. See "Changing the SQL interface" in CONTRIBUTING.md.
 
+CREATE TYPE @extschema@.idempotency_item AS (
+    ordinality int8,
+    request_key text,
+    verdict text,
+    replayed bool,
+    response jsonb,
+    sqlstate text
+);
+
+COMMENT ON TYPE @extschema@.idempotency_item IS 'Result of debit_batch() or run_batch() for one item';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.ordinality IS 'Position of the item in the arrays, from 1';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.request_key IS 'Idempotency key of the item';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.verdict IS
+    'completed, refused: stored, and the same for a retry; mismatch: the key was used with a different request; '
+    'abandoned: the key was abandoned; gone: only a tombstone is left; failed: the item is invalid or its account is '
+    'missing, and nothing was stored';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.replayed IS 'Whether the result is that of an earlier call or item';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.response IS 'Response, if the item has one';
+
+COMMENT ON COLUMN @extschema@.idempotency_item.sqlstate IS
+    'SQLSTATE of the error that the single call raises or has stored for this item, if any';
+
+CREATE FUNCTION @extschema@.debit_batch(
+    account_ids int8[],
+    request_keys text[],
+    amounts int8[]
+) RETURNS SETOF @extschema@.idempotency_item
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_debit_batch_0_19';
+
+COMMENT ON FUNCTION @extschema@.debit_batch(int8[], text[], int8[]) IS
+    'Like debit_once() for each item, in their order, with one update of each account; returns one row for each. An '
+    'insufficient balance is stored as a refusal. Errors: 22023 invalid array, 42501 scope not granted, 55P03 key '
+    'held by another transaction';
+
+CREATE FUNCTION @extschema@.run_batch(
+    scopes text[],
+    operation text,
+    request_keys text[],
+    requests jsonb[],
+    effect regprocedure,
+    wait_timeout interval DEFAULT NULL
+) RETURNS SETOF @extschema@.idempotency_item
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_run_batch_0_19';
+
+COMMENT ON FUNCTION @extschema@.run_batch(text[], text, text[], jsonb[], regprocedure, interval) IS
+    'Like run_once() for each item; returns one row for each. Calls effect(scopes, request_keys, requests) once with '
+    'the new items, for each of which it must return a row (ordinality, response). Errors: 22023 invalid array or '
+    'effect, 42501 scope not granted, 55000 missing or repeated row, 55P03 key held by another transaction, and those '
+    'of the effect';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_debit_state(request jsonb, response jsonb) RETURNS text
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+BEGIN ATOMIC
+    SELECT CASE WHEN request <> 'null'
+                THEN CASE WHEN response = 'null' THEN 'pending' ELSE 'completed' END
+                WHEN response = 'null' THEN 'abandoned'
+                WHEN jsonb_typeof(response) = 'object' THEN 'refused' ELSE 'gone' END;
+END;
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
+    OUT access text,
+    OUT privilege text
+) RETURNS SETOF record
+LANGUAGE sql STABLE PARALLEL SAFE
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    SELECT a.access, o.privilege
+      FROM (VALUES
+        (ARRAY['use'], ARRAY[
+            'debit_once', 'debit_request', 'debit_batch', 'consume_once', 'run_batch',
+            'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position',
+            'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
+            'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',
+            'complete_attempt', 'refuse_attempt', 'mark_attempt_unknown', 'release_attempt', 'retry_attempt',
+            'fail_attempt', 'attempt_may_have_acted', 'needs_reconciliation',
+            'idempotency_last_table_access', 'idempotency_latest_access', 'idempotency_node_group',
+            'idempotency_with_wait_timeout']),
+        (ARRAY['use', 'support', 'operate'], ARRAY['find_request']),
+        (ARRAY['use', 'read', 'support', 'operate'], ARRAY['find_attempt']),
+        (ARRAY['read', 'support', 'operate'], ARRAY[
+            'idempotency_operations', 'idempotency_keys', 'idempotency_attention', 'idempotency_metrics',
+            'idempotency_estimate', 'idempotency_purge_progress', 'explain_request',
+            -- The functions that the views above and explain_request() call as the current user.
+            'idempotency_built_in_operations', 'idempotency_contract_defaults', 'idempotency_contract_settings',
+            'idempotency_has_access', 'idempotency_before', 'idempotency_fate', 'idempotency_debit_state',
+            'idempotency_credit_state', 'idempotency_acceptance_state', 'idempotency_sees_account',
+            'idempotency_counters', 'idempotency_call_counts', 'idempotency_next_statement',
+            'idempotency_look', 'idempotency_read_distributed']),
+        (ARRAY['operate'], ARRAY[
+            'reconcile_attempt', 'claim_stale_attempts', 'forget_scope', 'forget_request',
+            'find_recoverable_attempts', 'idempotency_recoverable_attempt', 'idempotency_check_recovery',
+            'purge_idempotency', 'purge_idempotency_batch', 'idempotency_purge_step', 'reset_purge_summaries',
+            'idempotency_attempt_events'])
+           ) AS l (levels, names)
+      JOIN @extschema@.idempotency_object() AS o ON o.name = ANY (l.names)
+     CROSS JOIN LATERAL unnest(l.levels) AS a (access);
+END;
+
+CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
+    SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+           -- A finished record expires after its operation's retention. A retention of 9.2e12 seconds, about 290,000
+           -- years, or more could exceed the range of timestamptz, so it gives NULL, like no retention.
+           CASE WHEN k.state = ANY (ARRAY['completed', 'refused'])
+                     AND date_part('epoch', c.retention) > 0 AND date_part('epoch', c.retention) < 9.2e12::float8
+                THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention))
+           END AS expires_at,
+           k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point,
+           CASE WHEN s.supports THEN k.request END AS request,
+           CASE WHEN s.supports THEN k.response END AS response,
+           CASE WHEN s.supports THEN k.message END AS message,
+           CASE WHEN s.supports THEN k.detail END AS detail,
+           CASE WHEN s.supports THEN k.hint END AS hint,
+           CASE WHEN o.operates THEN k.token END AS token,
+           CASE WHEN s.supports THEN k.recovery_data END AS recovery_data,
+           CASE WHEN s.supports THEN k.provider_key END AS provider_key
+      FROM (SELECT r.scope, r.operation, r.request_key, r.state, r.created_at, r.completed_at, r.http_status,
+                   r.sqlstate, r.attempt, r.lease_until, r.recovery_point, r.request, r.response, r.message, r.detail,
+                   r.hint, r.token, r.recovery_data, r.provider_key
+              FROM @extschema@.idempotency_record AS r
+            UNION ALL
+            -- Debits, whose scope is the account. If row security hides an account from the user, they are hidden too.
+            SELECT r.account_id::text COLLATE "C", 'debit:v1'::text COLLATE "C", r.request_key,
+                   s.state COLLATE "C", r.created_at,
+                   CASE WHEN s.state <> 'pending' THEN r.created_at END,
+                   CASE s.state WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
+                   CASE WHEN s.state = 'refused' THEN 'P0001' END COLLATE "C",
+                   NULL, NULL, NULL,
+                   CASE WHEN s.state = ANY (ARRAY['pending', 'completed']) THEN r.request
+                        WHEN s.state = 'refused' THEN r.response END,
+                   CASE WHEN s.state = 'completed' THEN r.response END,
+                   CASE WHEN s.state = 'refused' THEN 'insufficient balance' END COLLATE "C",
+                   NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.request_result AS r
+             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_debit_state(r.request, r.response)) AS s (state)
+             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
+                OR @extschema@.idempotency_sees_account(r.account_id)
+            UNION ALL
+            -- Credits, whose scope is the subscriber. Row security on the account applies here too.
+            SELECT r.subscriber, 'consume:v1'::text COLLATE "C", r.message_id::text COLLATE "C",
+                   @extschema@.idempotency_credit_state(r.amount) COLLATE "C", r.processed_at, r.processed_at,
+                   NULL, NULL, NULL, NULL, NULL,
+                   jsonb_build_object('account_id', r.account_id, 'amount', r.amount, 'message', r.message),
+                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.processed_message AS r
+             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
+                OR @extschema@.idempotency_sees_account(r.account_id)
+            UNION ALL
+            -- Accepted messages.
+            SELECT r.subscriber, 'accept:v1'::text COLLATE "C", r.message_id,
+                   s.state COLLATE "C", r.accepted_at, r.accepted_at,
+                   NULL, NULL, NULL, NULL, NULL,
+                   CASE WHEN s.state = 'completed' THEN r.message END,
+                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
+              FROM @extschema@.accepted_message AS r
+             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)
+           ) AS k
+      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
+     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                OR @extschema@.idempotency_has_access('support'::text, k.scope)) AS s (supports)
+     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
+        OR @extschema@.idempotency_has_access('read'::text, k.scope);
+
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: returns no rows; exists because dumps grant privileges on it';
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_queries(
+    schema regnamespace,
+    may_read text,
+    may_support text,
+    may_operate text,
+    shows_accounts bool
+) RETURNS SETOF text
+LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 4
+SET search_path = pg_catalog, pg_temp
+BEGIN ATOMIC
+    WITH layout (table_name, is_shown, columns) AS (
+        VALUES ('idempotency_record', true,
+                'scope, operation, request_key, state, created_at, completed_at, http_status, request, response'),
+               ('request_result', shows_accounts,
+                $$account_id::text, 'debit:v1', request_key, {state}, created_at,
+                  CASE WHEN {state} <> 'pending' THEN created_at END,
+                  CASE {state} WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
+                  CASE WHEN {state} IN ('pending', 'completed') THEN request WHEN {state} = 'refused' THEN response END,
+                  CASE WHEN {state} = 'completed' THEN response END$$),
+               ('processed_message', shows_accounts,
+                $$subscriber, 'consume:v1', message_id::text, {state}, processed_at, processed_at, NULL::int4,
+                  jsonb_build_object('account_id', account_id, 'amount', amount, 'message', message), NULL::jsonb$$),
+               ('accepted_message', true,
+                $$subscriber, 'accept:v1', message_id, {state}, accepted_at, accepted_at, NULL::int4,
+                  CASE WHEN {state} = 'completed' THEN message END, NULL::jsonb$$)
+    ), part AS (
+        SELECT format('SELECT %s, %s FROM %s.%I AS r', common_columns, other_columns, schema, t.table_name) AS records,
+               format($$CASE WHEN %1$s THEN k.request END,
+                        CASE WHEN %1$s THEN k.response END,
+                        CASE WHEN %1$s THEN k.message END,
+                        CASE WHEN %1$s THEN k.detail END,
+                        CASE WHEN %1$s THEN k.hint END,
+                        CASE WHEN %2$s THEN k.token END,
+                        CASE WHEN %1$s THEN k.recovery_data END,
+                        CASE WHEN %1$s THEN k.provider_key END$$, may_support, may_operate) AS masked_columns
+          FROM @extschema@.idempotency_record_tables() AS t
+          JOIN layout AS l ON l.table_name = t.table_name
+         CROSS JOIN replace(t.state, '{schema}', schema::text) AS record_state
+         CROSS JOIN replace(l.columns, '{state}', record_state) AS common_columns
+         CROSS JOIN LATERAL (
+               SELECT CASE t.table_name WHEN 'idempotency_record'
+                      THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
+                           'recovery_data, provider_key'
+                      WHEN 'request_result'
+                      THEN format($$CASE WHEN %1$s = 'refused' THEN 'P0001' END, NULL::int4, NULL::timestamptz, NULL,
+                                    CASE WHEN %1$s = 'refused' THEN 'insufficient balance' END, NULL, NULL, NULL::uuid,
+                                    NULL::jsonb, NULL$$, record_state)
+                      ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
+                      END) AS o (other_columns)
+         WHERE l.is_shown
+    )
+    SELECT format($$
+               SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
+                      CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
+                           THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention)) END,
+                      k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point, %s
+                 FROM (%s) AS k (scope, operation, request_key, state, created_at, completed_at, http_status, request,
+                                 response, sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token,
+                                 recovery_data, provider_key)
+                 LEFT JOIN %s.operation_contract AS c ON c.operation = k.operation
+                WHERE %s
+               $$, p.masked_columns, p.records, schema, may_read)
+      FROM part AS p;
+END;
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
+
+-- On a Citus cluster, replaced views must read the shards as the table owner again.
+SELECT @extschema@.idempotency_distribute_views()
+ WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the

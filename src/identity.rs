@@ -90,8 +90,8 @@ fn is_operation_name(text: &[u8]) -> bool {
         && version[1..].iter().all(u8::is_ascii_digit)
 }
 
-/// The identity of a request, as the primary key of the table that stores its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The identity of a request, as the primary key of the table that stores its record. It is ordered like that key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Identity<'a> {
     Debit {
         account_id: i64,
@@ -120,7 +120,7 @@ pub struct KeyValues<'a> {
 }
 
 impl<'a> KeyValues<'a> {
-    fn new<const N: usize>(key: [Value<'a>; N]) -> Self {
+    pub fn new<const N: usize>(key: [Value<'a>; N]) -> Self {
         let mut values = [Value::Null; MAX_KEY_COLUMNS];
         values[..N].copy_from_slice(&key);
         KeyValues { values, count: N }

@@ -43,7 +43,7 @@ pub const DEFAULT_KEY_BYTES: usize = 255;
 /// The size of a request, message or response, as `jsonb` and as text, unless the contract sets another limit.
 pub const DEFAULT_BODY_BYTES: usize = 16_777_216;
 
-/// The number of messages or positions in one batch.
+/// The number of items, messages or positions in one batch.
 pub const MAX_BATCH: usize = 10_000;
 
 /// The number of attempts that one call claims or lists.

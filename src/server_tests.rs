@@ -107,6 +107,7 @@ mod tests {
 
     /// The signatures of all C functions that the library exports.
     const SIGNATURES: &[&[crate::pg::sql_function::Signature]] = &[
+        crate::account::batch::SIGNATURES,
         crate::account::credit::SIGNATURES,
         crate::account::debit::SIGNATURES,
         crate::attempt::begin::SIGNATURES,
@@ -125,6 +126,7 @@ mod tests {
         crate::message::consume_batch::SIGNATURES,
         crate::message::position::SIGNATURES,
         crate::request::abandon::SIGNATURES,
+        crate::request::batch::SIGNATURES,
         crate::request::find::SIGNATURES,
         crate::request::import::SIGNATURES,
         crate::request::reserve::SIGNATURES,

@@ -3,6 +3,7 @@
 //! Values borrow PostgreSQL's memory: `Text` and `Json` are varlenas with a four-byte header, so they can be
 //! stored without copying. Only the `pg` module creates them from pointers.
 
+use core::cmp::Ordering;
 use core::fmt;
 use std::io::Write;
 
@@ -64,6 +65,19 @@ macro_rules! varlena {
 }
 
 varlena!(Text);
+
+/// The order of the collation "C".
+impl Ord for Text<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.bytes().cmp(other.bytes())
+    }
+}
+
+impl PartialOrd for Text<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 varlena!(Json);
 

@@ -106,6 +106,19 @@ COMMENT ON FUNCTION @extschema@.debit_request(int8, text, int8) IS
     'Like debit_once(), but returns a row that also says whether the response is replayed. Errors: those of '
     'debit_once()';
 
+CREATE FUNCTION @extschema@.debit_batch(
+    account_ids int8[],
+    request_keys text[],
+    amounts int8[]
+) RETURNS SETOF @extschema@.idempotency_item
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_debit_batch_0_19';
+
+COMMENT ON FUNCTION @extschema@.debit_batch(int8[], text[], int8[]) IS
+    'Like debit_once() for each item, in their order, with one update of each account; returns one row for each. An '
+    'insufficient balance is stored as a refusal. Errors: 22023 invalid array, 42501 scope not granted, 55P03 key '
+    'held by another transaction';
+
 CREATE FUNCTION @extschema@.consume_once(
     subscriber text,
     message_id uuid,

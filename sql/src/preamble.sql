@@ -48,7 +48,7 @@ BEGIN
                'idempotency_consumption', 'idempotency_operations', 'idempotency_purge_progress', 'idempotency_keys',
                'idempotency_estimate', 'idempotency_attention', 'idempotency_metrics', 'idempotency_purge_summary',
                'idempotency_unfinished_attempt', 'idempotency_grant_change', 'idempotency_prepared_transaction',
-               'idempotency_attempt_events', 'idempotency_recoverable_attempt']);
+               'idempotency_attempt_events', 'idempotency_recoverable_attempt', 'idempotency_item']);
     IF taken IS NOT NULL THEN
         RAISE duplicate_table USING MESSAGE = format('relation "%s" already exists', taken),
             HINT = 'Install into a dedicated schema: CREATE SCHEMA idempotency; CREATE EXTENSION idempotency SCHEMA '

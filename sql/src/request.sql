@@ -34,6 +34,23 @@ COMMENT ON FUNCTION @extschema@.run_sql_once(text, text, text, jsonb, text, int4
     'Runs an SQL statement, whose parameter $1 is the request, once per key, with the privileges and in the '
     'transaction of the caller; the response is the first column of its last row. Errors: those of run_once()';
 
+CREATE FUNCTION @extschema@.run_batch(
+    scopes text[],
+    operation text,
+    request_keys text[],
+    requests jsonb[],
+    effect regprocedure,
+    wait_timeout interval DEFAULT NULL
+) RETURNS SETOF @extschema@.idempotency_item
+LANGUAGE c VOLATILE PARALLEL UNSAFE COST 1000 ROWS 100
+AS 'MODULE_PATHNAME', 'idempotency_run_batch_0_19';
+
+COMMENT ON FUNCTION @extschema@.run_batch(text[], text, text[], jsonb[], regprocedure, interval) IS
+    'Like run_once() for each item; returns one row for each. Calls effect(scopes, request_keys, requests) once with '
+    'the new items, for each of which it must return a row (ordinality, response). Errors: 22023 invalid array or '
+    'effect, 42501 scope not granted, 55000 missing or repeated row, 55P03 key held by another transaction, and those '
+    'of the effect';
+
 CREATE FUNCTION @extschema@.reserve_request(
     scope text,
     operation text,

@@ -10,10 +10,11 @@ use crate::once::outcome_row::to_datum;
 use crate::once::{Effect, KeyedCall, OnceResult, arguments, once, permission};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
+use crate::pg::memory::Memory;
 use crate::record::{
     DEBIT_STATUS, EffectOutput, IncomingRequest, Outcome, RecordResult, RecordState, ReportedState,
 };
-use crate::store::Store;
+use crate::store::{Deadline, Store};
 use crate::value::{Json, Text, Value};
 use core::cell::Cell;
 use pgrx::pg_sys::Datum;
@@ -86,19 +87,14 @@ fn debit_or_replay<'a>(
     store: &Store<'a>,
     contract: &Contract,
 ) -> Result<Outcome<'a>> {
-    let keyed_call = KeyedCall {
-        identity: Identity::Debit {
-            account_id: debit.account_id,
-            request_key: debit.request_key,
-        },
-        incoming: IncomingRequest::exact(jsonb::object(call.memory(), "amount", debit.amount)),
-        account_id: Some(debit.account_id),
-        // The contract's size limits and storage settings do not apply to a debit's fixed request and response.
-        contract: None,
-        deadline: arguments::deadline_for(contract, None)?, // no timeout argument
-    };
+    let deadline = arguments::deadline_for(contract, None)?; // no timeout argument
+    let keyed_call = debit.keyed_call(call.memory(), deadline);
     let effect = DebitEffect::new(debit.account_id, debit.amount);
     Ok(match once(store, &keyed_call, &effect)? {
+        // Callers take any result for a success, so a refusal of `debit_batch` is raised.
+        OnceResult::Replayed(outcome) if outcome.output.refusal.is_some() => {
+            return Err(Error::RefusedDebit);
+        }
         OnceResult::Replayed(outcome) => outcome,
         OnceResult::Performed {
             returned,
@@ -121,6 +117,22 @@ pub struct DebitArguments<'a> {
     pub account_id: i64,
     pub request_key: Text<'a>,
     pub amount: i64,
+}
+
+impl<'a> DebitArguments<'a> {
+    pub fn keyed_call(&self, memory: Memory<'a>, deadline: Deadline) -> KeyedCall<'a> {
+        KeyedCall {
+            identity: Identity::Debit {
+                account_id: self.account_id,
+                request_key: self.request_key,
+            },
+            incoming: IncomingRequest::exact(jsonb::object(memory, "amount", self.amount)),
+            account_id: Some(self.account_id),
+            // The contract's size limits and storage settings do not apply to a debit's fixed request and response.
+            contract: None,
+            deadline,
+        }
+    }
 }
 
 pub fn check_debit(
@@ -167,17 +179,17 @@ impl<'a> DebitEffect<'a> {
             }
         }
     }
+}
 
-    /// The result to store. A debit's row has no column for the HTTP status or the completion time.
-    fn completed_result(&self, store: &Store<'a>, balance: i64) -> RecordResult<'a> {
-        RecordResult {
-            state: RecordState::Completed,
-            output: EffectOutput {
-                response: Some(self.response(store, balance)),
-                ..EffectOutput::default()
-            },
-            completed_at: None,
-        }
+/// The result to store. A debit's row has no column for the HTTP status or the completion time.
+pub fn completed_result(response: Json<'_>) -> RecordResult<'_> {
+    RecordResult {
+        state: RecordState::Completed,
+        output: EffectOutput {
+            response: Some(response),
+            ..EffectOutput::default()
+        },
+        completed_at: None,
     }
 }
 
@@ -186,15 +198,15 @@ impl<'a> Effect<'a> for DebitEffect<'a> {
 
     fn predict(&self, store: &Store<'a>) -> Result<Option<RecordResult<'a>>> {
         let balance = store.predict_balance(self.account_id, self.amount, Direction::Debit)?;
-        Ok(balance.map(|balance| self.completed_result(store, balance)))
+        Ok(balance.map(|balance| completed_result(self.response(store, balance))))
     }
 
     fn perform(&self, store: &Store<'a>) -> Result<(Option<RecordResult<'a>>, Json<'a>)> {
         let (account_id, amount) = (self.account_id, self.amount);
         let direction = Direction::Debit;
         let balance = update_balance(store, RecordTable::Debits, account_id, amount, direction)?;
-        let result = self.completed_result(store, balance);
-        Ok((Some(result), self.response(store, balance)))
+        let response = self.response(store, balance);
+        Ok((Some(completed_result(response)), response))
     }
 }
 

@@ -1,4 +1,5 @@
-//! The functions that change an account's balance at most once: `debit_once`, `debit_request` and `consume_once`.
+//! The functions that change an account's balance at most once: `debit_once`, `debit_request`, `debit_batch` and
+//! `consume_once`.
 
 use crate::balance::Direction;
 use crate::error::{Error, Result};
@@ -6,6 +7,7 @@ use crate::identity::RecordTable;
 use crate::once::MAX_TRIES;
 use crate::store::Store;
 
+pub mod batch;
 pub mod credit;
 pub mod debit;
 

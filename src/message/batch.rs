@@ -4,7 +4,8 @@ use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity::{self, Operation, RecordTable};
-use crate::limits::{MAX_BATCH, MAX_NAME_BYTES};
+use crate::limits::MAX_NAME_BYTES;
+use crate::once::arguments::{check_batch, check_elements};
 use crate::once::permission::{self, contract_of};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::allocator;
@@ -148,28 +149,10 @@ pub fn find_invalid_ids(deliveries: &[Delivery<'_>]) -> Vec<Option<Error>> {
     allocator::collect(deliveries.iter().enumerate().map(check_id))
 }
 
-/// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
-/// or has more than [`MAX_BATCH`] elements.
-pub fn check_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
-    let list = list.ok_or_else(|| Error::null_array(what))?;
-    let elements = check_elements(what, list)?;
-    let count = elements.len();
-    if count > MAX_BATCH {
-        return Err(Error::batch_too_large(what, count));
-    }
-    Ok(elements)
-}
-
-fn check_elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
-    if list.dimensions > 1 {
-        return Err(Error::array_dimensions(what, list.dimensions));
-    }
-    Ok(list.elements)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::MAX_BATCH;
     use crate::pg::numeric::tests::json_number;
     use crate::value::tests::text;
 

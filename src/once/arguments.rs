@@ -1,17 +1,18 @@
-//! Validates the arguments that many SQL functions share: scope, operation, request key, HTTP status and wait timeout.
+//! Validates the arguments that many SQL functions share: scope, operation, request key, HTTP status, wait timeout
+//! and the arrays of a batch.
 
 use crate::contract::Contract;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity::{self, Identity, Operation, RecordTable};
-use crate::limits::MAX_KEY_BYTES;
+use crate::limits::{MAX_BATCH, MAX_KEY_BYTES};
 use crate::once::first_call;
 use crate::once::permission::{self, contract_of};
 use crate::pg::call::FunctionCall;
 use crate::pg::memory::Memory;
 use crate::record::IncomingRequest;
 use crate::store::{Deadline, Store};
-use crate::value::{Json, Text, Value};
+use crate::value::{Json, List, Text, Value};
 use crate::{body, settings};
 use core::fmt::Display;
 use core::time::Duration;
@@ -211,4 +212,37 @@ pub fn check_http_status(status: Option<i32>) -> Result<i32> {
     } else {
         Err(Error::status_out_of_range(status))
     }
+}
+
+/// Returns the elements of the array argument named `what`. Fails with 22023 if it is NULL, is multidimensional,
+/// or has more than [`MAX_BATCH`] elements.
+pub fn check_batch<T>(what: &str, list: Option<List<T>>) -> Result<Vec<Option<T>>> {
+    let list = list.ok_or_else(|| Error::null_array(what))?;
+    let elements = check_elements(what, list)?;
+    let count = elements.len();
+    if count > MAX_BATCH {
+        return Err(Error::batch_too_large(what, count));
+    }
+    Ok(elements)
+}
+
+/// Like [`check_batch`], for an array that must have one element for each of `expected` keys.
+pub fn check_items<T>(
+    what: &str,
+    list: Option<List<T>>,
+    expected: usize,
+) -> Result<Vec<Option<T>>> {
+    let elements = check_batch(what, list)?;
+    if elements.len() != expected {
+        return Err(Error::item_count(what, expected, elements.len()));
+    }
+    Ok(elements)
+}
+
+/// Returns the elements of an array of any length. Fails with 22023 if it is multidimensional.
+pub fn check_elements<T>(what: &str, list: List<T>) -> Result<Vec<Option<T>>> {
+    if list.dimensions > 1 {
+        return Err(Error::array_dimensions(what, list.dimensions));
+    }
+    Ok(list.elements)
 }

@@ -1,6 +1,7 @@
 //! The steps that SQL functions share: checking grants and arguments, reserving a key, running an effect and replaying.
 
 pub mod arguments;
+pub mod batch;
 pub mod count;
 pub mod first_call;
 pub mod outcome_row;

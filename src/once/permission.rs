@@ -43,6 +43,28 @@ pub fn open<'a>(
     })
 }
 
+/// Opens the store for a batch. Fails with 42501 unless the caller has `use` access to some scope, and to the scope of
+/// each item.
+pub fn open_for_scopes<'a, T>(
+    call: &FunctionCall<'a>,
+    items: impl Iterator<Item = T>,
+    scope_of: impl Fn(T) -> Vec<u8>,
+) -> Result<Store<'a>> {
+    let store = open_for_any_scope(call, Access::Use)?;
+    let caller = CallerGrants::for_current_user(store.installation(), call.memory())?;
+    if !caller.is_owner {
+        for item in items {
+            grant::permit(
+                &caller.grants,
+                Access::Use,
+                || scope_of(item),
+                setting::value,
+            )?;
+        }
+    }
+    Ok(store)
+}
+
 /// Opens the store to read data that belongs to no scope, such as a contract. Fails with 42501 unless the caller has a
 /// grant of `access` for at least one scope.
 pub fn open_for_any_scope<'a>(call: &FunctionCall<'a>, access: Access) -> Result<Store<'a>> {

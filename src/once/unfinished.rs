@@ -12,7 +12,7 @@ use crate::identity::{Identity, OwnedIdentity};
 use crate::pg::memory::allocator;
 use core::cell::RefCell;
 use core::mem::ManuallyDrop;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// PostgreSQL's `SubTransactionId`. The top-level transaction has such an ID too.
 pub type SubTransactionId = u32;
@@ -26,10 +26,16 @@ pub enum ReservationKind {
     Reserved,
 }
 
+#[derive(Debug)]
+enum EffectKeys {
+    One(OwnedIdentity),
+    Batch(HashSet<OwnedIdentity>),
+}
+
 /// An effect that is currently running. Effects can nest, so they are kept on a stack.
 #[derive(Debug)]
 struct RunningEffect {
-    identity: OwnedIdentity,
+    keys: EffectKeys,
     created_in: SubTransactionId,
     /// The sequence number, which orders effects and reservations by their start.
     number: u64,
@@ -210,7 +216,7 @@ pub fn open(identity: OwnedIdentity, kind: ReservationKind, subtransaction: SubT
         let number = reservations.last_number;
         match kind {
             ReservationKind::Running => reservations.running.push(RunningEffect {
-                identity,
+                keys: EffectKeys::One(identity),
                 created_in: subtransaction,
                 number,
             }),
@@ -220,6 +226,25 @@ pub fn open(identity: OwnedIdentity, kind: ReservationKind, subtransaction: SubT
                 reservations.log_event(ReservationEvent::Opened(number), subtransaction);
             }
         }
+    });
+}
+
+/// Records that `subtransaction` has started to run one effect for all these keys.
+pub fn open_batch<'a>(
+    identities: impl ExactSizeIterator<Item = Identity<'a>>,
+    subtransaction: SubTransactionId,
+) {
+    let mut keys = HashSet::new();
+    allocator::reserve(|| keys.try_reserve(identities.len()));
+    keys.extend(identities.map(Identity::to_owned));
+    RESERVATIONS.with_borrow_mut(|reservations| {
+        reservations.last_number += 1;
+        let number = reservations.last_number;
+        reservations.running.push(RunningEffect {
+            keys: EffectKeys::Batch(keys),
+            created_in: subtransaction,
+            number,
+        });
     });
 }
 
@@ -241,7 +266,10 @@ pub fn held_as(identity: Identity<'_>) -> Option<ReservationKind> {
     }
     let identity = identity.to_owned();
     RESERVATIONS.with_borrow(|reservations| {
-        let has_identity = |running: &RunningEffect| running.identity == identity;
+        let has_identity = |running: &RunningEffect| match &running.keys {
+            EffectKeys::One(key) => *key == identity,
+            EffectKeys::Batch(keys) => keys.contains(&identity),
+        };
         if reservations.running.iter().any(has_identity) {
             Some(ReservationKind::Running)
         } else {
@@ -274,18 +302,19 @@ pub fn only_reserved() -> core::result::Result<OwnedIdentity, usize> {
 }
 
 /// Returns the scope, operation and key that `current_request` reports: those of the innermost running effect or of the
-/// latest open reservation, whichever began later.
+/// latest open reservation, whichever began later. The effect of a batch has no single key, and does not count.
 pub fn current() -> Option<OwnedIdentity> {
     RESERVATIONS.with_borrow(|reservations| {
-        let running = reservations.running.last();
-        let reserved = reservations.open.last_key_value();
-        match (running, reserved) {
-            (Some(running), Some((number, identity))) if *number > running.number => {
-                Some(identity.clone())
-            }
-            (Some(running), _) => Some(running.identity.clone()),
-            (None, reserved) => reserved.map(|(_, identity)| identity.clone()),
-        }
+        let mut effects = reservations.running.iter().rev();
+        let running = effects.find_map(|running| match &running.keys {
+            EffectKeys::One(identity) => Some((&running.number, identity)),
+            EffectKeys::Batch(_) => None,
+        });
+        let candidates = running
+            .into_iter()
+            .chain(reservations.open.last_key_value());
+        let (_, latest) = candidates.max_by_key(|&(number, _)| number)?;
+        Some(latest.clone())
     })
 }
 

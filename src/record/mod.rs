@@ -17,7 +17,7 @@ mod tests;
 
 pub use attempt::*;
 pub use compare::StoredComparison;
-pub use debit::DEBIT_STATUS;
+pub use debit::{DEBIT_STATUS, REFUSED_DEBIT, encode_debit};
 pub use outcome::{Outcome, ReportedState};
 pub use replay::{ReplayVerdict, replay, replay_one_of_many};
 pub use request::{IncomingRequest, stored_refusal, stored_response};

@@ -131,7 +131,7 @@ fn rolled_back_outcome(result: RecordResult<'_>) -> Outcome<'_> {
 
 /// Removes `$http_status` from an effect's output. Returns the response and that status, or `default_status` if the
 /// member is absent. Fails with 22023 unless the member is an integer from 100 to 599.
-fn split_status<'a>(
+pub(super) fn split_status<'a>(
     memory: Memory<'a>,
     output: Json<'a>,
     default_status: i32,

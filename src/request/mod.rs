@@ -2,6 +2,7 @@
 //! `complete_request`, `refuse_request`, `find_request`, `abandon_request` and `import_requests`.
 
 pub mod abandon;
+pub mod batch;
 mod effect;
 pub mod find;
 pub mod import;

@@ -2,13 +2,14 @@
 //! rejected.
 //!
 //! The store has two access paths: `heap` calls the table access method where that is provably equivalent to SQL, and
-//! `spi` runs prepared statements everywhere else. Neither uses the other: `records`, `accounts` and `attempts` try
-//! direct access, and fall back to SQL if that returns `Direct::NeedsSql`.
+//! `spi` runs prepared statements everywhere else. Neither uses the other: `records`, `accounts`, `attempts` and
+//! `batch` try direct access, and fall back to SQL if that returns `Direct::NeedsSql`.
 
 pub mod access_path;
 mod accounts;
 mod added_columns;
 mod attempts;
+mod batch;
 pub mod contracts;
 pub mod counters;
 pub mod grants;
@@ -194,6 +195,9 @@ pub struct NewRecord<'r, 'a> {
     /// Limits the wait for a concurrent insert of the same key.
     pub deadline: Deadline,
 }
+
+/// A record that a batch inserts.
+pub type BatchRecord<'a> = (Identity<'a>, StoredRequest<'a>, RecordResult<'a>);
 
 /// The filter and limit for listing attempts whose lease has expired.
 pub struct StaleAttemptQuery<'r, 'a> {

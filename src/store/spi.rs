@@ -234,6 +234,13 @@ impl<'a> Store<'a> {
         finished.map(drop).ok_or(Error::RecordMissing)
     }
 
+    /// Stores the refusal of a debit that this call has reserved. Fails if no row is updated.
+    pub fn refuse_debit(&self, identity: Identity<'a>) -> Result<()> {
+        let (layout, key) = (layout::lookup(RecordTable::Debits), identity.key());
+        let refused = self.run_returning_created_at(Action::RefuseDebit, layout, key.values())?;
+        refused.map(drop).ok_or(Error::RecordMissing)
+    }
+
     /// Deletes the record that this call has reserved, which frees its key. Fails if no row is deleted, or if the
     /// record is not in `idempotency_record`, the only table that the statement covers.
     pub fn delete_reservation(&self, identity: Identity<'a>) -> Result<()> {
@@ -262,7 +269,7 @@ impl<'a> Store<'a> {
         changed.ok_or(Error::RecordMissing)
     }
 
-    /// Runs `Action::Balance` or `Action::LockAccountKey`, and returns the balance, or `None` if no row is visible.
+    /// Runs an action that reads or locks an account, and returns the balance, or `None` if no row is visible.
     pub(super) fn select_balance(&self, action: Action, account_id: i64) -> Result<Option<i64>> {
         if let Some(table) = self.table {
             // Lock order: the record table, then `account`.

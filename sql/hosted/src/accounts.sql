@@ -51,11 +51,16 @@ BEGIN
          WHERE r.account_id = account_id AND r.operation = 'debit:v1' AND r.request_key = request_key;
         replayed := FOUND;
         IF replayed THEN
-            -- A JSON null as the request marks an abandoned key or a tombstone. As only the response, it marks an
-            -- unfinished debit. See idempotency_debit_state().
+            -- A JSON null as the request marks a refusal, an abandoned key or a tombstone. As only the response, it
+            -- marks an unfinished debit. See idempotency_debit_state().
             IF stored = request AND response <> 'null' THEN
                 unused := idempotency_await_standbys();
                 RETURN;
+            ELSIF stored = 'null' AND jsonb_typeof(response) = 'object' THEN
+                -- A refusal of debit_batch(), which has its request in the place of the response.
+                PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key,
+                                              CASE WHEN response = request THEN 'refused_debit' ELSE 'mismatch' END,
+                                              idempotency_mismatch_paths(response, request));
             ELSIF stored = 'null' THEN
                 PERFORM idempotency_key_error(account_id::text, 'debit:v1', request_key,
                                               @extschema@.idempotency_debit_state(stored, response));

@@ -52,6 +52,17 @@ BEGIN
     RETURN texts;
 END $$;
 
+-- Returns the member $http_status of an effect's response, which must be a whole number that fits in an int4.
+CREATE FUNCTION @extschema@.idempotency_status_in(response jsonb) RETURNS int4
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT response @? 'strict $."$http_status" ? (@.type() == "number" && @ == @.floor() && @.abs() <= 2147483647)'
+    THEN
+        PERFORM idempotency_error('status_not_integer');
+    END IF;
+    RETURN (response -> '$http_status')::int4;
+END $$;
+
 -- The last step of run_once() and run_sql_once(): stores the result of the effect, and returns the outcome. The result
 -- is either a response, or a refusal with its SQLSTATE in code and its message, detail and hint in texts. contract is
 -- the one under which the effect began. request_key is NULL for a call without a key, which has no record. For a
@@ -80,12 +91,7 @@ BEGIN
         stored := idempotency_truncate(texts,
             GREATEST(LEAST(contract.max_response_bytes, @max_refusal_bytes@), @min_refusal_bytes@));
     ELSIF response -> '$http_status' IS NOT NULL THEN
-        -- The member must be a whole number that fits in an int4.
-        IF NOT response @? 'strict $."$http_status" ? (@.type() == "number" && @ == @.floor() && @.abs() <= 2147483647)'
-        THEN
-            PERFORM idempotency_error('status_not_integer');
-        END IF;
-        http_status := (response -> '$http_status')::int4;
+        http_status := idempotency_status_in(response);
         response := response - '$http_status';
     END IF;
     IF NOT (idempotency_is_status(http_status) AND idempotency_admit_body(response, contract.max_response_bytes)) THEN

@@ -22,8 +22,9 @@ BEGIN
          WHERE i.scope = scope AND i.operation = operation AND i.request_key = request_key;
     ELSIF operation = 'debit:v1' THEN
         SELECT s.state, d.created_at, d.created_at, CASE s.state WHEN 'completed' THEN d.response END,
-               CASE s.state WHEN 'completed' THEN 200 END
-          INTO r.state, r.created_at, r.completed_at, r.response, r.http_status
+               CASE s.state WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
+               CASE s.state WHEN 'refused' THEN 'P0001' END, CASE s.state WHEN 'refused' THEN 'insufficient balance' END
+          INTO r.state, r.created_at, r.completed_at, r.response, r.http_status, r.sqlstate, r.message
           FROM request_result AS d, idempotency_debit_state(d.request, d.response) AS s (state)
          WHERE d.account_id = scope::int8 AND d.operation = operation AND d.request_key = request_key
            AND NOT idempotency_is_hidden('account', d.account_id);

@@ -15,6 +15,23 @@ BEGIN
     END IF;
 END $$;
 
+-- Raises the error for a retry whose record r is unfinished. It never returns, and has a result type so that a CASE
+-- expression can call it.
+CREATE FUNCTION @extschema@.idempotency_reject_unfinished(r @extschema@.idempotency_record, is_effect bool) RETURNS text
+LANGUAGE plpgsql AS $$
+BEGIN
+    -- The state is acquired if this transaction holds the key. Only the state is needed, so no retention is passed.
+    r.state := (idempotency_outcome_of(r, NULL)).state;
+    PERFORM idempotency_key_error(r.scope, r.operation, r.request_key,
+        CASE WHEN r.state = 'acquired' THEN CASE WHEN is_effect THEN 'own_effect' ELSE 'reserved_twice' END
+             WHEN r.state = 'in_progress' THEN 'live_attempt'
+             -- No valid lease, run number or token: this is no attempt, but a reservation or an effect that was
+             -- committed without its response, so an operator must reconcile it.
+             WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL THEN 'committed_pending'
+             -- The attempt was released, its lease has expired, or its outcome is unknown.
+             ELSE 'open_attempt' END);
+END $$;
+
 -- Acquires a key for reserve_request(), or for the effect of run_once() or run_sql_once() if is_effect is true. Returns
 -- the state acquired, or the stored result if the request has already finished. Any other record raises the error that
 -- explains why the key cannot be used.
@@ -50,17 +67,7 @@ BEGIN
                 PERFORM idempotency_error('own_effect');
             END IF;
             PERFORM idempotency_check_retry(r, request);
-            -- The request is the same, but unfinished. The state is acquired if this transaction holds the key. Only
-            -- the state is needed, so no retention is passed.
-            r.state := (idempotency_outcome_of(r, NULL)).state;
-            PERFORM idempotency_key_error(scope, operation, request_key,
-                CASE WHEN r.state = 'acquired' THEN CASE WHEN is_effect THEN 'own_effect' ELSE 'reserved_twice' END
-                     WHEN r.state = 'in_progress' THEN 'live_attempt'
-                     -- No valid lease, run number or token: this is no attempt, but a reservation or an effect that was
-                     -- committed without its response, so an operator must reconcile it.
-                     WHEN r.state = 'expired' AND r.attempt IS NULL AND r.token IS NULL THEN 'committed_pending'
-                     -- The attempt was released, its lease has expired, or its outcome is unknown.
-                     ELSE 'open_attempt' END);
+            PERFORM idempotency_reject_unfinished(r, is_effect);
         ELSIF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
                                                contract.max_key_bytes, contract.max_request_bytes) THEN
             PERFORM idempotency_check_first_call(operation, request_key, request, contract);

@@ -150,7 +150,7 @@ BEGIN
 END $$;
 
 -- This trigger fires under every session_replication_role. Its condition excludes the rows that a restore or a
--- subscription inserts, because only reserve_request(), run_once() and run_sql_once() enable it.
+-- subscription inserts, because only the functions that insert a pending record enable it.
 CREATE CONSTRAINT TRIGGER idempotency_record_finished
     AFTER INSERT OR UPDATE OF created_at ON @extschema@.idempotency_record DEFERRABLE INITIALLY DEFERRED
     FOR EACH ROW WHEN (current_setting('idempotency_sql.reservations', true) <> '')

@@ -104,7 +104,7 @@ BEGIN ATOMIC
     SELECT a.access, o.privilege
       FROM (VALUES
         (ARRAY['use'], ARRAY[
-            'debit_once', 'debit_request', 'consume_once',
+            'debit_once', 'debit_request', 'debit_batch', 'consume_once', 'run_batch',
             'accept_message', 'accept_messages', 'accept_position', 'accept_positions', 'find_position',
             'consume_batch', 'run_once', 'run_sql_once', 'reserve_request', 'complete_request', 'refuse_request',
             'abandon_request', 'current_request', 'begin_attempt', 'renew_attempt', 'checkpoint_attempt',

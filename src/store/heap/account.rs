@@ -213,6 +213,43 @@ impl HeapAccess<'_> {
         }
     }
 
+    /// Gives the account in `slot` the balance that `decide` returns for its latest one. If that is the same, only locks
+    /// the row. Returns false if the account has been deleted or has another ID.
+    ///
+    /// # Safety
+    /// The table is `account`, and is locked for writing. The slot holds one of its rows, which a snapshot keeps.
+    pub(super) unsafe fn change_balance(
+        &self,
+        open: &OpenTable<'_>,
+        slot: *mut TupleTableSlot,
+        account_id: i64,
+        mut decide: impl FnMut(i64) -> i64,
+    ) -> bool {
+        // SAFETY: the caller guarantees the table lock and the first row, and the row lock keeps the latest version.
+        unsafe {
+            let read = |slot| match self.read_row(open, slot, account_id) {
+                Direct::Done(row) if open.is_account(slot, account_id) => Some(row),
+                _ => None,
+            };
+            let Some(mut row) = read(slot) else {
+                return false;
+            };
+            let balance = decide(row.balance);
+            if balance != row.balance
+                && write_balance(open, &mut row, balance) == UpdateResult::Done
+            {
+                return true;
+            }
+            let mode = pg_sys::LockTupleMode::LockTupleNoKeyExclusive;
+            let Some(mut row) = row_version::lock_latest(open, &row.tid, mode, read).flatten()
+            else {
+                return false;
+            };
+            let balance = decide(row.balance);
+            balance == row.balance || write_balance(open, &mut row, balance) == UpdateResult::Done
+        }
+    }
+
     pub fn accesses_account_directly(&self) -> bool {
         self.references_account && !self.must_use_sql.get()
     }

@@ -22,9 +22,8 @@ impl<'a> HeapAccess<'a> {
             return Direct::NeedsSql;
         };
         let key = |&message_id: &Text<'a>| Identity::message(subscriber, message_id).key();
-        let keys = allocator::collect(message_ids.iter().map(key));
         // SAFETY: the slot holds a row of this table.
-        let lookups = open.lookup_many(&keys, |slot| unsafe {
+        let lookups = open.lookup_many(message_ids.iter().map(key), |_, slot| unsafe {
             (open.read(self.memory, slot), durability::xmin(slot))
         });
         let mut absent_ids = self.absent_ids.borrow_mut();

@@ -4,11 +4,10 @@ use crate::pg::unguarded;
 use crate::store::heap::relation::OpenTable;
 use pgrx::pg_sys::{self, ItemPointerData, TupleTableSlot};
 
-/// Locks the latest version of a concurrently updated row, and passes it to `read`. Returns `None` if it was deleted.
+/// Locks the latest version of a row, and passes it to `read`. Returns `None` if the row was deleted.
 ///
 /// # Safety
-/// An update of `tid` in this table has just returned `ConcurrentlyUpdated(mode)`. The access method does not check
-/// that `tid` points to a row.
+/// `tid` points to a row of this table, which the access method does not check.
 pub unsafe fn lock_latest<T>(
     open: &OpenTable<'_>,
     tid: &ItemPointerData,

@@ -16,6 +16,12 @@ pub const LOCK_KEY: Template = (
     &[Bigint],
 );
 
+/// Locks account $1 as an update does, and returns its balance.
+pub const LOCK_BALANCE: Template = (
+    "SELECT balance FROM {schema}.account WHERE account_id OPERATOR(pg_catalog.=) $1 FOR NO KEY UPDATE",
+    &[Bigint],
+);
+
 /// Subtracts $2 from account $1, and returns the new balance. Returns no row if the account is missing or its balance
 /// is insufficient.
 pub const DEBIT: Template = (

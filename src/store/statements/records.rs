@@ -71,6 +71,14 @@ pub const FINISH_DEBIT: Template = (
     &[Bigint, Text, Text, Json],
 );
 
+/// Turns a debit that this transaction has reserved into a refusal; see `record/debit.rs`.
+pub const REFUSE_DEBIT: Template = (
+    "UPDATE {schema}.request_result SET request = 'null', response = request
+      WHERE account_id OPERATOR(pg_catalog.=) $1 AND operation OPERATOR(pg_catalog.=) $2
+        AND request_key OPERATOR(pg_catalog.=) $3 RETURNING created_at",
+    &[Bigint, Text, Text],
+);
+
 /// Stores the new state and the result ($4 to $11) in the record that this transaction has reserved.
 pub const FINISH_REQUEST: Template = (
     "UPDATE {schema}.idempotency_record

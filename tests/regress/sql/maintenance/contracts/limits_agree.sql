@@ -21,7 +21,7 @@ CREATE TABLE t.probe (name, call) AS VALUES
     ('Request, response or message, by default', $$accept_message('s', t.key(), to_jsonb(repeat('x', %s - 12)))$$),
     ('Request, response or message, with a contract', $$configure_operation(t.key(), jsonb_build_object('max_request_bytes', %s))$$),
     ('Nesting of a request, response or message', $$accept_message('s', t.key(), t.nested(%s))$$),
-    ('Batch of messages or positions', $$count(*) FROM accept_positions('s', t.key(), array_fill(1::int8, ARRAY[%s]))$$),
+    ('Batch of items, messages or positions', $$count(*) FROM accept_positions('s', t.key(), array_fill(1::int8, ARRAY[%s]))$$),
     ('`max_rows` of `find_recoverable_attempts`', $$count(*) FROM find_recoverable_attempts('a:v1', '0', %s)$$),
     ('`max_rows` of `claim_stale_attempts`', $$count(*) FROM claim_stale_attempts(%s)$$),
     ('Lease', $$begin_attempt('s', 'a:v1', t.key(), '1', make_interval(days => %s))$$),
