@@ -115,6 +115,17 @@ returns "$MESSAGE" '950'
 returns "$MESSAGE" 'NULL'
 returns "SELECT account_id, balance FROM account ORDER BY account_id;" $'1|950\n2|40'
 
+# ---- batches ------------------------------------------------------------------------------------
+
+BATCH="SELECT request_key, verdict, replayed, response
+         FROM debit_batch('{1,2,2}', '{usage-1,usage-2,usage-3}', '{50,100,15}');"
+
+tell "A consumer charges many events with one call. Account 2 cannot pay the second, which does not stop the third."
+returns "$BATCH" $'usage-1|completed|f|{"balance": 900}\nusage-2|refused|f|NULL\nusage-3|completed|f|{"balance": 25}'
+tell "A redelivery gets each event's first result, so the declined event is not charged after a deposit."
+does "UPDATE account SET balance = balance + 500 WHERE account_id = 2;"
+returns "$BATCH" $'usage-1|completed|t|{"balance": 900}\nusage-2|refused|t|NULL\nusage-3|completed|t|{"balance": 25}'
+
 cat <<'TEXT'
 
 Next, run 'make shell' to open psql on a temporary server that has the extension.
