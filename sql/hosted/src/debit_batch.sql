@@ -102,17 +102,14 @@ DECLARE
     verdicts pg_catalog.text[];
     responses pg_catalog.jsonb[];
     firsts integer[];
-    is_inserted boolean[];
     after bigint[];
     -- These list items.
     new integer[];
-    inserted integer[];
-    performed integer[];
+    taken integer[];
     -- The new items' accounts, with their balances before and after the batch.
     ids bigint[];
     balances bigint[];
     rest bigint[];
-    n integer;
     unused pg_catalog.text;
 BEGIN
     PERFORM idempotency_check_batch('request_keys', request_keys),
@@ -132,8 +129,9 @@ BEGIN
     END IF;
     wait_ms := idempotency_bound(NULL, (SELECT c.wait_timeout FROM operation_contract AS c
                                          WHERE c.operation = 'debit:v1'));
-    FOR round IN 1..100 LOOP
-        SELECT array_agg(CASE WHEN (idempotency_is_name(u.key) AND u.amount > 0 AND u.id IS NOT NULL) IS NOT TRUE
+    LOOP
+        SELECT array_agg(CASE WHEN u.verdict IS NOT NULL THEN u.verdict
+                              WHEN (idempotency_is_name(u.key) AND u.amount > 0 AND u.id IS NOT NULL) IS NOT TRUE
                               THEN 'failed'
                               WHEN u.id IN (SELECT unnest(hidden)) THEN 'no_account'
                               WHEN r.state IS NULL OR r.state IN ('abandoned', 'gone') THEN r.state
@@ -141,17 +139,18 @@ BEGIN
                                    <> jsonb_build_object('amount', u.amount) THEN 'mismatch'
                               WHEN r.state = 'pending' THEN idempotency_error('own_effect')
                               ELSE r.state END),
-               array_agg(r.response)
+               array_agg(COALESCE(u.response, r.response))
           INTO verdicts, responses
-          FROM unnest(account_ids, request_keys, amounts) WITH ORDINALITY AS u (id, key, amount, item)
+          FROM unnest(account_ids, request_keys, amounts, verdicts, responses)
+               WITH ORDINALITY AS u (id, key, amount, verdict, response, item)
           LEFT JOIN LATERAL (SELECT @extschema@.idempotency_debit_state(r.request, r.response) AS state, r.request,
                                     r.response
                                FROM request_result AS r
                               WHERE r.account_id = u.id AND r.operation = 'debit:v1' AND r.request_key = u.key
-                                AND is_inserted[COALESCE(firsts[u.item], u.item)] IS NULL OFFSET 0) AS r ON true;
-        EXIT WHEN array_position(verdicts, NULL) IS NULL;
-        SELECT * INTO new, firsts FROM idempotency_group_items(account_ids, request_keys, verdicts, is_inserted);
-        EXIT WHEN new IS NULL;
+                                AND (taken IS NULL OR COALESCE(firsts[u.item], u.item) IN (SELECT unnest(taken)))
+                             OFFSET 0) AS r ON true;
+        EXIT WHEN taken IS NOT NULL OR array_position(verdicts, NULL) IS NULL;
+        SELECT * INTO new, firsts FROM idempotency_group_items(account_ids, request_keys, verdicts);
         SELECT array_agg(a.account_id), array_agg(a.balance) INTO ids, balances
           FROM (SELECT a.account_id, a.balance FROM account AS a
                  WHERE a.account_id = ANY (ARRAY(SELECT account_ids[item] FROM unnest(new) AS item))
@@ -159,21 +158,19 @@ BEGIN
         EXIT WHEN ids IS NULL;
         SELECT * INTO rest, after FROM idempotency_apply_debits(new, account_ids, amounts, ids, balances);
         new := ARRAY(SELECT item FROM unnest(new) AS item WHERE after[item] IS NOT NULL);
-        inserted := idempotency_insert_items(wait_ms, new, 'debit:v1', request_keys, account_ids => account_ids,
-                                             amounts => amounts, after => after);
-        performed := performed || inserted;
-        EXIT WHEN cardinality(inserted) = cardinality(new);
-        PERFORM idempotency_error('serialization') WHERE round = 100;
-        after := NULL;
-        is_inserted := COALESCE(is_inserted, array_fill(NULL::bool, ARRAY[cardinality(amounts)]));
-        FOREACH n IN ARRAY inserted LOOP
-            is_inserted[n] := true;
-        END LOOP;
+        taken := idempotency_insert_items(wait_ms, new, 'debit:v1', request_keys, account_ids => account_ids,
+                                          amounts => amounts, after => after);
+        EXIT WHEN taken = '{}';
     END LOOP;
-    IF performed <> '{}' THEN
-        -- After a conflict, the predictions have counted items that this call does not perform.
-        after := idempotency_perform_debits(performed, account_ids, request_keys, amounts,
-                                            CASE WHEN is_inserted IS NULL THEN balances END, rest, after);
+    IF taken <> '{}' THEN
+        PERFORM idempotency_error('serialization') FROM unnest(taken) AS item WHERE verdicts[item] IS NULL;
+        new := ARRAY(SELECT item FROM unnest(new) AS item WHERE verdicts[item] IS NULL);
+        -- The predictions have counted items that this call does not perform.
+        balances := NULL;
+        after := NULL;
+    END IF;
+    IF ids IS NOT NULL AND new <> '{}' THEN
+        after := idempotency_perform_debits(new, account_ids, request_keys, amounts, balances, rest, after);
     ELSE
         unused := idempotency_await_standbys();
     END IF;

@@ -13,9 +13,8 @@ DECLARE
     contract @extschema@.operation_contract;
     wait_ms integer;
     firsts integer[];
-    is_inserted boolean[];
     new integer[];
-    inserted integer[];
+    taken integer[];
     n integer;
     unused pg_catalog.text := idempotency_use_lz4();
 BEGIN
@@ -30,12 +29,14 @@ BEGIN
     requests := requests[:];
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
     wait_ms := idempotency_bound(wait_timeout, contract.wait_timeout);
-    FOR round IN 1..100 LOOP
+    LOOP
         SELECT array_agg(i.verdict), array_agg((i.verdict IN ('completed', 'refused')) IS TRUE),
                array_agg(CASE WHEN i.verdict IN ('completed', 'refused') THEN i.response END),
                array_agg(CASE WHEN i.verdict NOT IN ('completed', 'refused') THEN '22023' ELSE i.sqlstate END)
           INTO verdicts, replayed, responses, codes
-          FROM (SELECT r.response, r.sqlstate, CASE
+          FROM (SELECT COALESCE(u.response, r.response) AS response,
+                       CASE WHEN r.state IS NULL THEN u.code ELSE r.sqlstate END AS sqlstate, CASE
+                       WHEN u.verdict <> 'failed' THEN u.verdict
                        WHEN (idempotency_is_scope(u.scope) AND octet_length(u.key) BETWEEN 1 AND @max_key_bytes@
                              AND u.request IS NOT NULL) IS NOT TRUE THEN 'failed'
                        WHEN r.state IS NULL THEN CASE
@@ -47,34 +48,34 @@ BEGIN
                        WHEN r.comparison IS NOT NULL THEN idempotency_error('unsupported_record')
                        WHEN r.state = 'pending' AND idempotency_is_running(u.scope, operation, u.key)
                        THEN idempotency_error('own_effect')
-                       WHEN r.request IS DISTINCT FROM u.request THEN 'mismatch'
+                       WHEN r.request IS DISTINCT FROM u.request OR u.verdict = 'failed' THEN 'mismatch'
                        WHEN r.state IN ('completed', 'refused') THEN r.state
                        ELSE (SELECT idempotency_reject_unfinished(i, is_effect => true) FROM idempotency_record AS i
                               WHERE i.scope = u.scope AND i.operation = operation AND i.request_key = u.key)
                        END AS verdict
-                  FROM unnest(scopes, request_keys, requests) WITH ORDINALITY AS u (scope, key, request, item)
+                  FROM unnest(scopes, request_keys, requests, verdicts, responses, codes)
+                       WITH ORDINALITY AS u (scope, key, request, verdict, response, code, item)
                   LEFT JOIN LATERAL (SELECT r.state, r.request, r.comparison, r.response, r.sqlstate
                                        FROM idempotency_record AS r
                                       WHERE r.scope = u.scope AND r.operation = operation AND r.request_key = u.key
-                                        AND is_inserted[COALESCE(firsts[u.item], u.item)] IS NULL OFFSET 0) AS r ON true
+                                        AND (taken IS NULL OR u.verdict = 'failed'
+                                             OR COALESCE(firsts[u.item], u.item) IN (SELECT unnest(taken)))
+                                     OFFSET 0) AS r ON true
                 OFFSET 0) AS i;
         IF array_position(verdicts, NULL) IS NULL THEN
             unused := idempotency_await_standbys();
             RETURN;
         END IF;
-        SELECT * INTO new, firsts FROM idempotency_group_items(scopes COLLATE "C", request_keys, verdicts, is_inserted);
-        EXIT WHEN new IS NULL;
-        -- An empty count disables the trigger that rejects the commit of a pending record; see below.
+        EXIT WHEN taken IS NOT NULL;
+        SELECT * INTO new, firsts FROM idempotency_group_items(scopes COLLATE "C", request_keys, verdicts);
+        -- An empty count disables idempotency_record_finished, which rejects the commit of a pending record.
         unused := idempotency_set_local('reservations', COALESCE(NULLIF(idempotency_reservations(), 0)::text, ''));
-        inserted := idempotency_insert_items(wait_ms, new, operation, request_keys, scopes, requests);
+        taken := idempotency_insert_items(wait_ms, new, operation, request_keys, scopes, requests);
         unused := idempotency_set_local('reservations', idempotency_reservations()::text);
-        EXIT WHEN cardinality(inserted) = cardinality(new);
-        PERFORM idempotency_error('serialization') WHERE round = 100;
-        is_inserted := COALESCE(is_inserted, array_fill(NULL::bool, ARRAY[cardinality(verdicts)]));
-        FOREACH n IN ARRAY inserted LOOP
-            is_inserted[n] := true;
-        END LOOP;
+        -- If another item has now used the key of an oversized request, that request is a mismatch, as on a redelivery.
+        EXIT WHEN taken = '{}' AND array_position(verdicts, 'failed') IS NULL;
     END LOOP;
+    PERFORM idempotency_error('serialization') FROM unnest(taken) AS item WHERE verdicts[item] IS NULL;
     sources := array_fill(NULL::int4, ARRAY[cardinality(verdicts)]);
     n := 0;
     FOR item IN 1..cardinality(verdicts) LOOP
@@ -94,7 +95,7 @@ BEGIN
             codes[item] := '22023';
         END IF;
     END LOOP;
-    -- Queue that trigger for only one record, because the last step finishes all of them or fails.
+    -- Queue idempotency_record_finished for only one record, because run_batch() finishes all of them or fails.
     UPDATE idempotency_record AS i SET created_at = i.created_at
      WHERE i.scope = new_scopes[1] COLLATE "C" AND i.operation = operation AND i.request_key = new_keys[1] COLLATE "C";
 END $$;
@@ -111,7 +112,8 @@ DECLARE
     statuses integer[];
     written bigint;
 BEGIN
-    IF ordinalities IS DISTINCT FROM ARRAY(SELECT generate_series(1, cardinality(request_keys)::int8)) THEN
+    IF ordinalities IS DISTINCT FROM ARRAY(SELECT generate_series(1, cardinality(request_keys)::int8))
+       OR cardinality(responses) IS DISTINCT FROM cardinality(request_keys) THEN
         PERFORM idempotency_error('effect_rows', cardinality(request_keys)::text);
     END IF;
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
@@ -140,13 +142,14 @@ BEGIN
     END IF;
 END $$;
 
--- Checks the signature of the effect, and returns its qualified name.
-CREATE FUNCTION @extschema@.idempotency_set_effect_name(effect regprocedure) RETURNS text
+-- Checks the signature of the effect, and returns the SQL that calls it with the parameters $1 to $3.
+CREATE FUNCTION @extschema@.idempotency_batch_effect(effect regprocedure) RETURNS text
 LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
-    name pg_catalog.text;
+    call pg_catalog.text;
 BEGIN
-    SELECT format('%s.%I', p.pronamespace::regnamespace, p.proname) INTO name
+    SELECT format('%s.%I($1, $2, %s $3)', p.pronamespace::regnamespace, p.proname,
+                  CASE WHEN p.provariadic <> 0 THEN 'VARIADIC' END) INTO call
       FROM pg_proc AS p JOIN pg_type AS t ON t.oid = p.prorettype
      WHERE p.oid = effect AND p.proretset
        AND ARRAY(SELECT unnest(p.proargtypes))::regtype[] = '{text[],text[],jsonb[]}'
@@ -163,7 +166,7 @@ BEGIN
         PERFORM idempotency_error(CASE WHEN EXISTS (SELECT FROM pg_proc AS p WHERE p.oid = effect)
                                        THEN 'unsuitable_set_effect' ELSE 'no_effect' END);
     END IF;
-    RETURN name;
+    RETURN call;
 END $$;
 
 -- It runs as the caller, so it has no SET clause and qualifies every name.
@@ -187,8 +190,8 @@ BEGIN
     responses := begun.responses;
     IF sources IS NOT NULL THEN
         EXECUTE pg_catalog.format('SELECT pg_catalog.array_agg(e.n), pg_catalog.array_agg(e.response) '
-                                  'FROM (SELECT * FROM %s($1, $2, $3) AS e (n, response) ORDER BY e.n) AS e',
-                                  @extschema@.idempotency_set_effect_name(effect))
+                                  'FROM (SELECT * FROM %s AS e (n, response) ORDER BY e.n) AS e',
+                                  @extschema@.idempotency_batch_effect(effect))
            INTO ordinalities, outputs USING begun.new_scopes, begun.new_keys, begun.new_requests;
         outputs := @extschema@.idempotency_end_batch(begun.new_scopes, operation, begun.new_keys, ordinalities,
                                                      outputs);

@@ -77,8 +77,7 @@ pub fn report<'a>(
                         created_at: now,
                         completed_at: Some(now),
                     };
-                    let repeats = key.repeats.iter().filter(|item| item.is_admitted);
-                    replay(call, &record, repeats, now, &mut verdicts)?;
+                    replay(call, &record, key.repeats.iter(), now, &mut verdicts)?;
                 }
             }
         }

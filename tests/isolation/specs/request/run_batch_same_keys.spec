@@ -21,6 +21,7 @@ session one
 setup { SET deadlock_timeout = '10ms'; }
 step a_begin { BEGIN; }
 step a_batch { SELECT * FROM deliver(ARRAY['b', 'c']); }
+step a_three { SELECT * FROM deliver(ARRAY['a', 'b', 'c']); }
 step a_commit { COMMIT; }
 step a_rollback { ROLLBACK; }
 
@@ -32,6 +33,7 @@ step b_serializable { BEGIN ISOLATION LEVEL SERIALIZABLE; }
 step b_batch { SELECT * FROM deliver(ARRAY['d', 'c', 'b', 'a', 'c', 'a']); }
 step b_impatient { SELECT * FROM deliver(ARRAY['d', 'c'], '10 ms'); }
 step b_patient { SELECT * FROM deliver(ARRAY['d', 'c'], '1 hour'); }
+step b_two { SELECT * FROM deliver(ARRAY['a', 'b']); }
 step b_commit { COMMIT; }
 
 session single
@@ -41,6 +43,8 @@ step s_commit { COMMIT; }
 step s_rollback { ROLLBACK; }
 
 session oracle
+step store_a { SELECT FROM deliver(ARRAY['a']); }
+step purge_a { DELETE FROM idempotency_record WHERE request_key = 'a'; DELETE FROM work; }
 step total { SELECT * FROM work ORDER BY 1; }
 
 permutation a_begin a_batch b_rc b_batch a_commit b_commit total
@@ -48,6 +52,8 @@ permutation a_begin a_batch b_rc b_batch a_rollback b_commit total
 # The first batch waits for c while it holds b. The second waits for b, and does not take c.
 permutation s_begin s_call a_begin a_batch b_rc b_batch s_rollback a_commit b_commit total
 permutation s_begin s_call b_rc b_batch s_commit b_commit total
+# A record is purged while the first batch waits. That batch must not go back for its key, which the second holds.
+permutation store_a s_begin s_call a_three purge_a b_two(a_three) s_commit total
 permutation b_rc b_batch s_call b_commit total
 permutation a_begin a_batch b_rc b_impatient(*) b_commit a_commit total
 permutation a_begin a_batch b_rc b_patient a_commit b_commit total

@@ -35,7 +35,9 @@ INSERT INTO t.item (scope, key, request, remark) VALUES
     ('s', '', '1', 'is invalid'),
     ('s', 'k', NULL, 'is invalid'),
     ('s', 'longer than 10', '1', 'exceeds a limit of the contract'),
-    ('s', 'k', to_jsonb(repeat('x', 100)), 'exceeds a limit of the contract'),
+    ('s', 'large', to_jsonb(repeat('x', 100)), 'exceeds a limit of the contract'),
+    ('s', 'z', to_jsonb(repeat('x', 100)), 'exceeds it, and reuses a key'),
+    ('s', 'k', to_jsonb(repeat('x', 100)), 'exceeds it, with a later item''s key'),
     ('s', 'k', '4', 'has the key of invalid items');
 CREATE VIEW t.delivery AS
     SELECT i.remark, b.verdict, b.replayed, b.response, b.sqlstate, b.request_key IS NOT DISTINCT FROM i.key AS same_key

@@ -45,12 +45,13 @@ CREATE TYPE t.answer AS (n bigint, response jsonb);
 CREATE FUNCTION t.composite(text[], text[], jsonb[]) RETURNS SETOF t.answer LANGUAGE sql AS 'SELECT 1, $3[1]';
 CREATE FUNCTION t.outputs(OUT n bigint, text[], text[], r jsonb[], OUT response jsonb) RETURNS SETOF record
 LANGUAGE plpgsql AS 'BEGIN n := 1; response := r[1]; RETURN NEXT; END';
+CREATE FUNCTION t.variadic(text[], text[], VARIADIC jsonb[]) RETURNS SETOF t.answer LANGUAGE sql AS 'SELECT 1, $3[1]';
 CREATE FUNCTION t.one_row(text[], text[], jsonb[]) RETURNS t.answer LANGUAGE sql AS 'SELECT 1, $3[1]';
 CREATE FUNCTION t.swapped(text[], text[], jsonb[]) RETURNS TABLE (r jsonb, n bigint) LANGUAGE sql AS 'SELECT $3[1], 1';
 CREATE FUNCTION t.anonymous(text[], text[], jsonb[]) RETURNS SETOF record LANGUAGE sql AS 'SELECT 1::bigint, $3[1]';
 CREATE FUNCTION t.two_arrays(text[], jsonb[]) RETURNS SETOF t.answer LANGUAGE sql AS 'SELECT 1, $2[1]';
 SELECT name, result, code, message
-  FROM unnest('{t.composite,t.outputs,t.one_row,t.swapped,t.anonymous,t.two_arrays,now,1,NULL}'::text[]) AS name,
+  FROM unnest('{t.composite,t.outputs,t.variadic,t.one_row,t.swapped,t.anonymous,t.two_arrays,now,1,NULL}'::text[]) AS name,
        t.attempt(format($$SELECT response FROM run_batch('{s}', 'b:v1', ARRAY[%L], '{7}', %L::regproc::oid::regprocedure)$$,
                         concat('key ', name), name));
 
