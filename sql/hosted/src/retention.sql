@@ -1,6 +1,5 @@
--- Purging and erasure. The retention rule (idempotency_fate) and the SQL for each table (idempotency_record_tables) are
--- shared with the extension. A purge round reads each table once in block order, and stores its position after every
--- batch.
+-- Purging and erasure. The SQL for each table (idempotency_record_tables) is shared with the extension. A purge round
+-- reads each table once in block order, and stores its position after every batch.
 
 CREATE FUNCTION @extschema@.idempotency_check_rows(argument text, rows int4) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -31,105 +30,117 @@ END $$;
 -- their number, the ctid of the last record if the limit was reached, and whether any contract gives the table a
 -- retention. Locked records and contracts are skipped.
 --
--- The statement is built from the fragments of idempotency_record_tables(). The next batch continues after stopped_at,
--- so the records must be read in ctid order. The SET clauses and each OFFSET 0 hold the planner to the intended plan.
+-- The statements are built from the fragments of idempotency_record_tables(). The next batch continues after
+-- stopped_at, so the records must be read in ctid order. The SET clauses hold the planner to the intended plans, and
+-- JIT compilation would take longer than the batch.
 CREATE FUNCTION @extschema@.idempotency_purge_range(
     relation regclass, first tid, until tid, max_rows int4, OUT purged int8, OUT stopped_at tid, OUT has_retention bool
 )
-LANGUAGE plpgsql SET enable_tidscan = on SET synchronize_seqscans = off SET enable_memoize = off AS $function$
+LANGUAGE plpgsql SET enable_tidscan = on SET enable_seqscan = off SET jit = off AS $function$
 DECLARE
     t record;
-    -- Parts of the statement, in which r is the record.
-    operation_of_record text;
-    state_of_record text;
-    delete_history text := '';
-    has_verdict_abandoned text := 'false';
+    terms record;
+    batch record;
+    marked int8;
+    -- Parts of the statements, in which r is the record.
+    subscript text := '1';
+    is_of_operation text := 'true';
+    has_history text := 'false';
+    state text;
+    retained_from text;
+    needs_tombstone text;
 BEGIN
     SELECT * INTO STRICT t FROM idempotency_record_tables() AS d
      WHERE d.table_name::regclass = COALESCE(pg_partition_root(relation), relation);
-    -- If the table needs no condition on the operation, all its records belong to its built-in operation, $4.
-    operation_of_record := CASE t.is_of_operation WHEN 'true' THEN '$4' ELSE 'r.operation' END;
-    state_of_record := replace(t.state, '{schema}.', '');
-    -- Only idempotency_record holds attempts, which have a history.
-    IF t.built_in IS NULL THEN
-        delete_history := $$, history AS (
-            DELETE FROM idempotency_attempt_history AS h USING purged AS r
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)$$;
-        -- Only reconcile_attempt() gives the event abandoned a note.
-        has_verdict_abandoned := $$(
-            SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
-             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-               AND h.attempt = r.attempt AND h.event = 'abandoned')$$;
+    -- For each operation in this table, the times before which a record has expired, and before which its tombstone has
+    -- too. The lock keeps the retention from being extended before the commit. A contract with an interval that is not
+    -- positive is invalid, so its records are kept.
+    WITH contract AS MATERIALIZED (
+        SELECT c.operation, idempotency_before(c.retention) AS expired_before,
+               idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM operation_contract AS c
+         WHERE c.retention IS NOT NULL AND COALESCE(c.operation = t.built_in, NOT idempotency_is_built_in(c.operation))
+           AND idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+    )
+    -- The times become arrays, and an object maps an operation to its subscript. A join could scan all contracts for
+    -- each record, or lose the order of the records. Subscripting takes constant time in an array without NULLs, so
+    -- infinity stands for NULL.
+    SELECT jsonb_object(array_agg(c.operation), array_agg(c.n::text)) AS subscripts, max(c.expired_before) AS latest,
+           array_agg(c.expired_before) AS expired,
+           CASE WHEN count(c.forgotten_before) > 0 THEN array_agg(COALESCE(c.forgotten_before, 'infinity')) END
+               AS forgotten
+      INTO terms FROM (SELECT c.*, row_number() OVER () AS n FROM contract AS c) AS c;
+    has_retention := terms.latest IS NOT NULL;
+    IF NOT has_retention THEN
+        RETURN;
     END IF;
 
-    -- %1  the table or partition                          $1, $2  the range of ctids
-    -- %2  operation_of_record                             $3      max_rows
-    -- %3  the column from which the retention counts      $4      the table's built-in operation, or NULL
-    -- %4  state_of_record                                 $5      whether retention counts from commit timestamps
-    -- %5  the assignments that make a tombstone
-    -- %6  delete_history
-    -- %7  has_verdict_abandoned
+    state := replace(t.state, '{schema}.', '');
+    needs_tombstone := format($$%s = 'abandoned'$$, state);
+    -- If commit times are tracked, the retention starts at the commit, so that a long transaction does not shorten it.
+    retained_from := format(CASE WHEN current_setting('track_commit_timestamp')::bool
+                                 THEN 'GREATEST(r.%I, pg_xact_commit_timestamp(r.xmin))' ELSE 'r.%I' END,
+                            t.completed_at);
+    IF t.built_in IS NOT NULL THEN
+        is_of_operation := replace(t.is_of_operation, 't.operation', quote_literal(t.built_in));
+    ELSE
+        -- Only idempotency_record holds several operations, and attempts, which have a history.
+        subscript := '($4 ->> r.operation)::int4';
+        has_history := $$r.attempt IS NOT NULL OR r.state IN ('abandoned', 'gone')$$;
+        -- The verdict abandoned needs no permanent tombstone. Only reconcile_attempt() gives that event a note.
+        needs_tombstone := needs_tombstone || $$ AND (
+            SELECT bool_or(h.note IS NOT NULL) FROM idempotency_attempt_history AS h
+             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+               AND h.attempt = r.attempt AND h.event = 'abandoned') IS NOT TRUE$$;
+    END IF;
+
+    -- One scan finds and locks the due records. It spells out the rule of idempotency_fate(), because a call for each
+    -- record is expensive. CASE keeps it from using an index that a DBA has added. A tombstone counts from its stored
+    -- time, because its xmin is that of the purge or erasure.
+    --
+    -- A record that was updated since the snapshot is checked again, and is returned with its new ctid. That can be
+    -- anywhere, so if it is the last one, the next batch continues from first.
+    --
+    -- %1  the table or partition    %5  retained_from      $1, $2  the range of ctids
+    -- %2  subscript                 %6  has_history        $3      max_rows
+    -- %3  the stored time's column  %7  needs_tombstone    $4, $5  terms.subscripts, terms.latest
+    -- %4  state                     %8  is_of_operation    $6, $7  terms.expired, terms.forgotten
     EXECUTE format($$
-        WITH terms AS MATERIALIZED (
-            -- For each operation in this table, the times before which a record has expired, and before which its
-            -- tombstone has too. The lock keeps the retention from being extended before the commit. A contract with an
-            -- interval that is not positive is invalid, so its records are kept.
-            SELECT c.operation, idempotency_before(c.retention) AS expired_before,
-                   idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
-              FROM operation_contract AS c
-             WHERE c.retention IS NOT NULL AND COALESCE(c.operation = $4, NOT idempotency_is_built_in(c.operation))
-               AND idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
-               FOR SHARE SKIP LOCKED
-        ), lookup AS MATERIALIZED (
-            -- The same as one row: two arrays of times, and an object that maps an operation to its subscript. A join
-            -- could scan all contracts for each record, or lose the order of the records. jsonb is searched by
-            -- bisection, and subscripting takes constant time in an array without NULLs, so infinity stands for NULL.
-            SELECT jsonb_object(array_agg(t.operation), array_agg(t.n::text)) AS subscripts,
-                   array_agg(t.expired_before) AS expired,
-                   array_agg(COALESCE(t.forgotten_before, 'infinity')) AS forgotten
-              FROM (SELECT t.*, row_number() OVER () AS n FROM terms AS t) AS t
-        ), due AS MATERIALIZED (
-            -- The records to purge. For each record r, o is its subscript, and t has its times if it is old enough.
-            -- s has its state and the start of its retention, and f says whether it is deleted or becomes a tombstone.
-            -- If commit times are tracked, the retention starts at the commit, so that a long transaction does not
-            -- shorten it. A tombstone keeps its stored time, because its xmin is that of the purge or erasure.
-            SELECT r.ctid AS tid, s.completed_at, f.fate, t.forgotten_before
-              FROM (SELECT r.*, r.ctid, r.xmin FROM ONLY %1$s AS r WHERE r.ctid >= $1 AND r.ctid < $2 OFFSET 0) AS r,
-                   LATERAL (SELECT ((SELECT subscripts FROM lookup) ->> %2$s)::int4 OFFSET 0) AS o (n),
-                   LATERAL (SELECT (SELECT expired FROM lookup)[o.n] AS expired_before,
-                                   NULLIF((SELECT forgotten FROM lookup)[o.n], 'infinity') AS forgotten_before
-                             WHERE r.%3$I < (SELECT expired FROM lookup)[o.n] OFFSET 0) AS t,
-                   LATERAL (SELECT %4$s, GREATEST(r.%3$I, CASE WHEN $5 AND %4$s <> 'gone'
-                                                               THEN pg_xact_commit_timestamp(r.xmin) END)
-                            OFFSET 0) AS s (state, completed_at),
-                   LATERAL (SELECT idempotency_fate(s.state, s.completed_at, t.expired_before, t.forgotten_before))
-                       AS f (fate)
-             WHERE EXISTS (SELECT FROM terms) AND f.fate IS NOT NULL LIMIT $3
-        ), locked AS MATERIALIZED (
-            -- Without a tombstone retention, the verdict abandoned leaves no tombstone; see idempotency_fate().
-            SELECT d.tid, d.completed_at,
-                   CASE WHEN d.fate = 'gone' AND d.forgotten_before IS NULL AND %7$s THEN 'deleted' ELSE d.fate END
-                       AS fate
-              FROM due AS d,
-                   LATERAL (SELECT r.*, r.ctid FROM ONLY %1$s AS r WHERE r.ctid = d.tid OFFSET 0
-                               FOR UPDATE SKIP LOCKED) AS r
-             -- A record that was updated since it was read has a new position.
-             WHERE r.ctid = d.tid
-        ), deleted AS (
-            DELETE FROM ONLY %1$s AS r
-             WHERE r.ctid = ANY (ARRAY(SELECT l.tid FROM locked AS l WHERE l.fate = 'deleted')) RETURNING r.*
-        ), marked AS (
-            UPDATE ONLY %1$s AS r SET %5$s, %3$I = l.completed_at FROM locked AS l
-             WHERE l.fate = 'gone' AND r.ctid = l.tid RETURNING r.*
-        ), purged AS (
-            TABLE deleted UNION ALL TABLE marked
-        ) %6$s
-        SELECT (SELECT count(*) FROM purged), (SELECT max(d.tid) FROM due AS d HAVING count(*) = $3),
-               EXISTS (SELECT FROM terms)
-        $$, relation, operation_of_record, t.completed_at, state_of_record, t.mark_gone, delete_history,
-            has_verdict_abandoned)
-       INTO purged, stopped_at, has_retention
-      USING first, until, max_rows, t.built_in, current_setting('track_commit_timestamp')::bool;
+        SELECT b.*, CASE WHEN b.last IS NOT NULL
+                         THEN COALESCE((SELECT r.ctid FROM ONLY %1$s AS r WHERE r.ctid = b.last), $1) END AS stopped_at
+          FROM (SELECT array_agg(r.tid) FILTER (WHERE r.is_deleted) AS deleted,
+                       array_agg(r.tid) FILTER (WHERE NOT r.is_deleted) AS marked,
+                       array_agg(r.tid) FILTER (WHERE r.has_history) AS attempts, (array_agg(r.tid))[$3] AS last
+                  FROM (SELECT r.ctid AS tid, %6$s AS has_history,
+                               CASE WHEN NULLIF($7[%2$s], 'infinity') IS NULL THEN NOT (%7$s)
+                                    ELSE %5$s < $7[%2$s] OR %4$s = 'gone' END AS is_deleted
+                          FROM ONLY %1$s AS r
+                         WHERE r.ctid >= $1 AND r.ctid < $2
+                           AND CASE WHEN (r.%3$I < $5 AND %8$s) IS NOT TRUE THEN false
+                                    WHEN %4$s IN ('completed', 'refused', 'abandoned') THEN %5$s < $6[%2$s]
+                                    WHEN %4$s = 'gone' THEN r.%3$I < NULLIF($7[%2$s], 'infinity') END
+                         LIMIT $3 FOR UPDATE SKIP LOCKED) AS r) AS b
+        $$, relation, subscript, t.completed_at, state, retained_from, has_history, needs_tombstone, is_of_operation)
+       INTO batch USING first, until, max_rows, terms.subscripts, terms.latest, terms.expired, terms.forgotten;
+    stopped_at := batch.stopped_at;
+
+    -- A subquery hides each array from the planner, so that the plan does not depend on its length.
+    IF batch.attempts IS NOT NULL THEN
+        EXECUTE format($$
+            DELETE FROM idempotency_attempt_history AS h USING ONLY %s AS r
+             WHERE r.ctid = ANY ((SELECT $1)::tid[])
+               AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+            $$, relation) USING batch.attempts;
+    END IF;
+    EXECUTE format('DELETE FROM ONLY %s WHERE ctid = ANY ((SELECT $1)::tid[])', relation) USING batch.deleted;
+    GET DIAGNOSTICS purged = ROW_COUNT;
+    IF batch.marked IS NOT NULL THEN
+        EXECUTE format('UPDATE ONLY %s AS r SET %s, %I = %s WHERE r.ctid = ANY ((SELECT $1)::tid[])',
+                       relation, t.mark_gone, t.completed_at, retained_from) USING batch.marked;
+        GET DIAGNOSTICS marked = ROW_COUNT;
+        purged := purged + marked;
+    END IF;
 END $function$;
 
 -- Purges one batch of up to max_rows records from one table, for purge_idempotency() and purge_idempotency_batch().

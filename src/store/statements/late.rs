@@ -1,8 +1,9 @@
 //! The statements on `idempotency_late_transaction`, and the parts of a purge that read it. A transaction is late if it
 //! commits long after its records' timestamps. Their retention then counts from its commit, `seen_at`.
 //!
-//! A purge applies the rule of `idempotency_visible_at()`, but searches the table once per batch, because a GiST search
-//! costs more than purging a record. The range expressions must match those of the indexes, or these are not used.
+//! A purge applies the rule of `idempotency_visible_at()`, which matches a record by its time and by its transaction ID.
+//! A GiST search costs more than purging a record, so the purge reads the table once per batch where it can. The range
+//! expressions must match those of the indexes, or these are not used.
 //!
 //! A purge fixes the search path. [`INSERT`] can run with the caller's, so it qualifies every name.
 
@@ -13,6 +14,7 @@ use crate::value::ColumnType::{Text, Timestamp};
 /// The time from the start to the commit of row `l`. It has no end until a prepared transaction is seen committed.
 const PERIOD: &str = "tstzrange(LEAST(l.started_at, l.seen_at), l.seen_at)";
 const FIRST_ID: &str = "l.transaction_id::text::int8";
+const RECORD_ID: &str = "r.xmin::text::int8";
 const SEEN_AT: &str = "max(COALESCE(l.seen_at, 'infinity'))";
 /// The range of transaction IDs in row `l`.
 const IDS: &str =
@@ -20,50 +22,54 @@ const IDS: &str =
 /// Whether row `l` has a range of IDs. `ignores_range` marks a row that must be matched by time instead.
 const HAS_IDS: &str = "l.last_transaction_id IS NOT NULL AND l.ignores_range IS NOT TRUE";
 
-/// Returns an SQL expression for the earliest record timestamp that must be retained. That is `expired_before`, or the
-/// earlier start of a late transaction that was still open then. `schema` is already quoted.
-pub fn cutoff(schema: &str, expired_before: &str) -> String {
+/// Returns an SQL expression for the earliest record timestamp that may belong to a commit at or after `limit`. That is
+/// `limit`, or the earlier start of a late transaction that was still open then. `schema` is already quoted.
+pub fn cutoff(schema: &str, limit: &str) -> String {
     format!(
-        "LEAST({expired_before}, (SELECT min(l.started_at) FROM {schema}.{LATE} AS l \
-          WHERE l.started_at IS NOT NULL AND {PERIOD} @> {expired_before}))"
+        "LEAST({limit}, (SELECT min(l.started_at) FROM {schema}.{LATE} AS l \
+          WHERE l.started_at IS NOT NULL AND {PERIOD} @> {limit}))"
     )
 }
 
-/// Returns two fragments of `purge_step.sql`. The first has the CTEs that find the late transactions that may have
-/// written the records in its CTE `candidate`. The second is the latest commit time among those that may have written
-/// candidate `c`, or NULL or a time before `c.stored_at` if there is none. `schema` is already quoted.
-pub fn commit_time_lookup(schema: &str) -> (String, String) {
-    let late = format!("{schema}.{LATE} AS l");
-    // `bounds` spans the candidates' times and transaction IDs, and `writers` has the late IDs within that span. In
-    // `periods`, `ends` is the running maximum of the commit times, in order of start. So one binary search in `starts`
-    // finds the latest commit among the transactions that started before the record was stored.
-    let ctes = format!(
-        "bounds AS MATERIALIZED (\
-           SELECT tstzrange(min(c.stored_at), max(c.stored_at), '[]') AS times, \
-                  int8range(min(c.id), max(c.id), '[]') AS ids, \
-                  array_agg(c.writer) AS writers \
-             FROM candidate AS c WHERE c.id IS NOT NULL HAVING min(c.id) IS NOT NULL\
-         ), writers AS MATERIALIZED (\
-           SELECT range_agg(w.ids) AS ids FROM (\
-             SELECT int8range({FIRST_ID}, {FIRST_ID}, '[]') FROM {late} \
-              WHERE l.transaction_id = ANY ((SELECT b.writers FROM bounds AS b)::xid[]) \
-              UNION ALL SELECT {IDS} FROM {late} \
-              WHERE {HAS_IDS} AND {IDS} && (SELECT b.ids FROM bounds AS b)) AS w (ids)\
-         ), periods AS MATERIALIZED (\
-           SELECT array_agg(p.started_at ORDER BY p.started_at) AS starts, \
-                  array_agg(p.seen_at ORDER BY p.started_at) AS ends \
-             FROM (SELECT l.started_at, {SEEN_AT} OVER (ORDER BY l.started_at) AS seen_at FROM {late} \
-                    WHERE l.started_at IS NOT NULL \
-                      AND {PERIOD} && (SELECT b.times FROM bounds AS b)) AS p\
-         )"
-    );
-    let commit = format!(
-        "GREATEST(CASE WHEN (SELECT w.ids FROM writers AS w) @> c.id \
-                       THEN (SELECT {SEEN_AT} FROM {late} \
-                              WHERE l.transaction_id = c.writer OR {HAS_IDS} AND {IDS} @> c.id) END, \
-                  (SELECT p.ends FROM periods AS p)[width_bucket(c.stored_at, (SELECT p.starts FROM periods AS p))])"
-    );
-    (ctes, commit)
+/// Returns the query of the CTE `late_ids`: the IDs of all late transactions as a multirange, or NULL if there is none.
+/// If the table has more rows than the batch has records, $3, reading it would cost more than a search for each record.
+/// The result then contains every ID.
+pub fn ids(schema: &str) -> String {
+    format!(
+        "SELECT CASE WHEN count(*) > $3 THEN '{{(,)}}' ELSE range_agg(l.ids) END AS ids \
+           FROM (SELECT CASE WHEN {HAS_IDS} THEN {IDS} ELSE int8range({FIRST_ID}, {FIRST_ID}, '[]') END \
+                   FROM {schema}.{LATE} AS l LIMIT $3::int8 + 1) AS l (ids)"
+    )
+}
+
+/// Returns an SQL expression for the latest commit time among the late transactions that have the ID of record `r`, or
+/// NULL if there is none. It searches the table only for the IDs in the CTE `late_ids`.
+pub fn commit_by_id(schema: &str) -> String {
+    let ids = "(SELECT i.ids FROM late_ids AS i)";
+    format!(
+        "CASE WHEN {ids} IS NOT NULL AND {ids} @> {RECORD_ID} \
+              THEN (SELECT {SEEN_AT} FROM {schema}.{LATE} AS l \
+                     WHERE l.transaction_id = r.xmin OR {HAS_IDS} AND {IDS} @> {RECORD_ID}) END"
+    )
+}
+
+/// Returns the query of the CTE `periods`: the late transactions that overlap the times in the CTE `bounds`, in order
+/// of start. `ends` is the running maximum of their commit times, so that [`commit_by_period`] needs one binary search.
+pub fn periods(schema: &str) -> String {
+    format!(
+        "SELECT array_agg(p.started_at ORDER BY p.started_at) AS starts, \
+                array_agg(p.seen_at ORDER BY p.started_at) AS ends \
+           FROM (SELECT l.started_at, {SEEN_AT} OVER (ORDER BY l.started_at) AS seen_at FROM {schema}.{LATE} AS l \
+                  WHERE l.started_at IS NOT NULL AND {PERIOD} && (SELECT b.times FROM bounds AS b)) AS p"
+    )
+}
+
+/// Returns an SQL expression for the latest commit time among the late transactions that were open at `stored_at`. If
+/// there is none, it is NULL or an earlier time.
+pub fn commit_by_period(stored_at: &str) -> String {
+    format!(
+        "(SELECT p.ends FROM periods AS p)[width_bucket({stored_at}, (SELECT p.starts FROM periods AS p))]"
+    )
 }
 
 /// Adds a transaction to `idempotency_late_transaction`. $1 lists its ID and those of its subtransactions, separated by
