@@ -2,6 +2,9 @@
 //!
 //! On a saturated machine the scheduler lets a busy process run for milliseconds, much longer than a call takes, so an
 //! unthrottled purge raises the tail latency of writers. `make bench ONLY=purge` measures that latency.
+//!
+//! The pauses can leave a purge a ninth of its speed, which may be less than the writers need. So a purge that has
+//! fallen behind does not pause.
 
 use core::cell::Cell;
 use core::time::Duration;
@@ -21,15 +24,20 @@ const LONG_PAUSE: Duration = Duration::from_millis(4);
 const CONTENTION_THRESHOLD: Duration = Duration::from_micros(50);
 
 thread_local! {
+    static IS_ENABLED: Cell<bool> = const { Cell::new(true) };
     static LAST_PAUSE: Cell<Option<Instant>> = const { Cell::new(None) };
     static LAST_QUEUE_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Turns the pauses of [`yield_cpu`] on or off. A purge decides that before each batch.
+pub fn set_enabled(is_enabled: bool) {
+    IS_ENABLED.set(is_enabled);
 }
 
 /// Sleeps if this backend has run for [`SLICE`] since its last pause. The short sleep gives up the CPU. If the time in
 /// the run queue then shows that other processes are competing for it, a long sleep follows.
 pub fn yield_cpu() {
-    let is_due = LAST_PAUSE.get().is_none_or(|time| time.elapsed() >= SLICE);
-    if is_due {
+    if IS_ENABLED.get() && LAST_PAUSE.get().is_none_or(|time| time.elapsed() >= SLICE) {
         std::thread::sleep(SHORT_PAUSE);
         let queue_time = run_queue_time();
         let previous = LAST_QUEUE_TIME.replace(queue_time);
@@ -47,4 +55,19 @@ fn run_queue_time() -> Duration {
         .ok()
         .and_then(|line| line.split(' ').nth(1)?.parse().ok())
         .map_or(Duration::ZERO, Duration::from_nanos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_enabled_throttle_pauses() {
+        set_enabled(false);
+        yield_cpu();
+        assert!(LAST_PAUSE.get().is_none());
+        set_enabled(true);
+        yield_cpu();
+        assert!(LAST_PAUSE.get().is_some());
+    }
 }

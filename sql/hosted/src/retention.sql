@@ -184,7 +184,10 @@ BEGIN
         progress.blocks_read := 0;
         progress.records_purged := 0;
         progress.next_item := 0;
-        progress.started_at := clock_timestamp();
+        -- As in the extension, the start time carries over from a round that was stopped early.
+        IF progress.finished_at IS NOT NULL OR progress.started_at IS NULL THEN
+            progress.started_at := clock_timestamp();
+        END IF;
     END IF;
     -- A round begins where the previous one stopped, and wraps around, so that purges that stop early still reach every
     -- block.

@@ -10,6 +10,7 @@ CREATE TABLE @extschema@.idempotency_purge_state (
     blocks_total int8 NOT NULL DEFAULT 0,
     blocks_read int8 NOT NULL DEFAULT 0,
     records_purged int8 NOT NULL DEFAULT 0,
+    -- A round that follows an unfinished one keeps this time, by which a purge sees that it has fallen behind.
     started_at timestamptz,
     finished_at timestamptz,
     blocks_skipped int8 NOT NULL DEFAULT 0,
