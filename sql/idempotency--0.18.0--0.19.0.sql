@@ -216,6 +216,125 @@ BEGIN ATOMIC
                 WHEN jsonb_typeof(response) = 'object' THEN 'refused' ELSE 'gone' END;
 END;
 
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_unfinished(
+    records regclass,
+    max_rows int4,
+    OUT purged int8,
+    OUT tombstones tid[]
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- The end of the lease of record r. A release sets the lease to -infinity, so its time comes from the history. The
+    -- placeholders are the schema and a condition on h.scope, by which Citus routes the statement.
+    ended_at_template CONSTANT text := $$
+        CASE WHEN r.lease_until <> '-infinity' THEN r.lease_until
+             ELSE COALESCE((SELECT max(h.happened_at) FROM %s.idempotency_attempt_history AS h
+                             WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                               AND %s), r.created_at) END$$;
+    ended_at CONSTANT text := format(ended_at_template, schema, 'true');
+    is_distributed bool;
+    contract record;
+    shard record;
+    batch record;
+    -- Parts of the statements.
+    mark_gone text;
+    shard_id text;
+    is_unfinished text;
+    record_in_shard text;
+    history_in_shard text;
+    ended_at_in_shard text;
+    lock_records text;
+    delete_records text;
+    mark_records text;
+    delete_history text;
+BEGIN
+    purged := 0;
+    -- mark_gone has the assignments that turn a row of idempotency_record, whose built_in is NULL, into a tombstone.
+    EXECUTE format($$
+        SELECT t.mark_gone, %1$s.idempotency_is_distributed($1)
+          FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
+        $$, schema) INTO mark_gone, is_distributed USING records;
+    -- Without Citus, this expression is false for every record, so all candidates count as one shard's.
+    shard_id := CASE WHEN is_distributed THEN format('get_shard_id_for_distribution_column(%L, scope)', records)
+                     ELSE 'scope IS NULL' END;
+
+    -- The lock keeps the contract from changing until this batch commits.
+    FOR contract IN EXECUTE format($$
+        SELECT c.operation, %1$s.idempotency_before(c.retention, '0'::interval) AS expired_before,
+               %1$s.idempotency_before(c.retention, c.tombstone_retention) AS forgotten_before
+          FROM %1$s.operation_contract AS c
+         WHERE NOT c.reconcile AND c.retention IS NOT NULL
+           AND %1$s.idempotency_are_positive(c.retention, c.tombstone_retention, c.retry_window, c.lease)
+           FOR SHARE SKIP LOCKED
+        $$, schema)
+    LOOP
+        -- In the statements below, $1 is expired_before and $2 is forgotten_before. They are parameters, because the
+        -- server cannot read every time zone offset that it prints. A released attempt that was created after $1
+        -- cannot have expired, so the test of created_at spares it a search of the history.
+        is_unfinished := format($$r.operation = %L AND r.state IN ('pending', 'unknown')
+                                  AND (r.lease_until <> '-infinity' OR r.created_at < $1)$$, contract.operation);
+        -- Step 1. The index of unfinished records serves the range of leases. A hundred extra candidates keep a few
+        -- locked records from hiding the others.
+        FOR shard IN EXECUTE format($$
+            WITH candidate AS MATERIALIZED (
+                SELECT r.scope, r.ctid AS item FROM ONLY %s AS r
+                 WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %s AND %s < $1 LIMIT %s)
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items
+              FROM (SELECT *, %5$s AS shard, (row_number() OVER (PARTITION BY %5$s) - 1) / 1000 AS part
+                      FROM candidate) AS c
+             GROUP BY shard, part
+            $$, records, is_unfinished, ended_at, max_rows - purged + 100, shard_id)
+            USING contract.expired_before
+        LOOP
+            -- Step 2. The candidates' scopes select the shard, so every table in the statement is filtered by them.
+            record_in_shard := format('r.scope = ANY (%L)', shard.scopes);
+            history_in_shard := format('h.scope = ANY (%L)', shard.scopes);
+            ended_at_in_shard := format(ended_at_template, schema, history_in_shard);
+            -- A candidate may have changed, or its shard may have moved, so the condition is checked again. A change
+            -- that commits during this statement gives the record a ctid that the statement's snapshot cannot see.
+            lock_records := format($$
+                SELECT r.ctid AS item, %s AS ended_at FROM ONLY %s AS r
+                 WHERE %s AND r.ctid = ANY (%L) AND (%s AND %s < $1) IS TRUE
+                 LIMIT %s FOR UPDATE OF r SKIP LOCKED
+                $$, ended_at_in_shard, records, record_in_shard, shard.items, is_unfinished, ended_at_in_shard,
+                max_rows - purged);
+            -- A record is deleted if its tombstone would already have expired, or if there is no tombstone retention,
+            -- in which case $2 is NULL. The other records become tombstones.
+            delete_records := format($$
+                DELETE FROM ONLY %s AS r USING locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at < COALESCE($2, 'infinity')
+                RETURNING r.scope, r.operation, r.request_key, NULL::tid AS item
+                $$, records, record_in_shard);
+            mark_records := format($$
+                UPDATE ONLY %s AS r SET %s, lease_until = NULL, completed_at = l.ended_at FROM locked AS l
+                 WHERE %s AND r.ctid = l.item AND l.ended_at >= $2
+                RETURNING r.scope, r.operation, r.request_key, r.ctid AS item
+                $$, records, mark_gone, record_in_shard);
+            delete_history := format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING purged AS r
+                 WHERE %s AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, history_in_shard);
+            EXECUTE format($$
+                WITH locked AS MATERIALIZED (%s), deleted AS (%s), marked AS (%s),
+                     purged AS (TABLE deleted UNION ALL TABLE marked), history AS (%s)
+                SELECT count(*) AS purged, array_agg(item) FILTER (WHERE item IS NOT NULL) AS tombstones FROM purged
+                $$, lock_records, delete_records, mark_records, delete_history)
+               INTO batch USING contract.expired_before, contract.forgotten_before;
+            purged := purged + batch.purged;
+            tombstones := tombstones || batch.tombstones;
+            IF purged = max_rows THEN
+                RETURN;
+            END IF;
+        END LOOP;
+    END LOOP;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_privilege(
     OUT access text,
     OUT privilege text
@@ -323,6 +442,125 @@ CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
 
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: returns no rows; exists because dumps grant privileges on it';
+
+CREATE OR REPLACE FUNCTION @extschema@.idempotency_purge_shards(
+    records regclass,
+    start_block int8,
+    end_block int8,
+    max_rows int4,
+    INOUT unavailable int4,
+    OUT purged int8
+) RETURNS record
+LANGUAGE plpgsql VOLATILE PARALLEL UNSAFE
+SET search_path = pg_catalog, pg_temp
+SET DateStyle = ISO
+AS $function$
+DECLARE
+    schema CONSTANT text := (
+        SELECT e.extnamespace::regnamespace FROM pg_extension AS e WHERE e.extname = 'idempotency');
+    -- A table without a distribution column has one shard, so any column serves.
+    shard_key CONSTANT text := COALESCE(
+        (SELECT column_to_column_name(p.logicalrelid, p.partkey)
+           FROM pg_catalog.pg_dist_partition AS p WHERE p.logicalrelid = records),
+        (SELECT a.attname FROM pg_attribute AS a WHERE a.attrelid = records AND a.attnum = 1));
+    wanted CONSTANT int8 := max_rows::int8 + unavailable;
+    listed int8 := 0;
+    operations text[];
+    without_tombstones text[];
+    sql record;
+    shard record;
+    locked record;
+    target text;
+    changed int8;
+    tombstones tid[];
+BEGIN
+    -- The lock keeps a retention from being extended until this batch commits.
+    EXECUTE format('SELECT array_agg(c.operation), array_agg(c.operation) FILTER (WHERE c.tombstone_retention IS NULL)
+                      FROM (SELECT operation, tombstone_retention FROM %s.operation_contract
+                            WHERE retention IS NOT NULL FOR SHARE SKIP LOCKED) AS c', schema)
+       INTO operations, without_tombstones;
+    EXECUTE format('SELECT * FROM %s.idempotency_shard_expressions($1, $2)', schema)
+       INTO sql USING records, COALESCE(operations, '{}');
+    IF NOT sql.has_retention THEN
+        RETURN;
+    END IF;
+    purged := 0;
+    FOR shard IN EXECUTE format($$
+        WITH due AS MATERIALIZED (
+            SELECT r.%2$I AS key, r.ctid AS item FROM %1$s AS r
+             WHERE r.ctid >= '(%3$s,0)' AND r.ctid < '(%4$s,0)' AND %5$s IS NOT NULL LIMIT %6$s)
+        SELECT array_agg(DISTINCT key)::text AS keys, array_agg(item) AS items
+          FROM (SELECT d.*, (row_number() OVER (PARTITION BY d.shard) - 1) / 1000 AS part
+                  FROM (SELECT *, get_shard_id_for_distribution_column(%1$L, key) AS shard FROM due) AS d) AS d
+         GROUP BY shard, part
+        $$, records, shard_key, start_block, end_block,
+        -- Looking up late commits is slow, so ignore them until a batch has listed records that it could not purge.
+        CASE WHEN unavailable = 0 THEN sql.stored_fate ELSE sql.fate END, wanted)
+    LOOP
+        listed := listed + cardinality(shard.items);
+        EXECUTE format($$
+            SELECT array_agg(item) AS items, array_agg(retained_from) AS times,
+                   array_agg(item) FILTER (WHERE fate = 'deleted') AS deleted,
+                   array_agg(item) FILTER (WHERE fate = 'gone') AS gone
+              FROM (SELECT r.ctid AS item, %5$s AS fate, %6$s AS retained_from FROM %1$s AS r
+                     WHERE r.%2$I = ANY (%3$L) AND r.ctid = ANY (%4$L) AND %5$s IS NOT NULL
+                     LIMIT %7$s FOR UPDATE SKIP LOCKED) AS l
+            $$, records, shard_key, shard.keys, shard.items, sql.fate, sql.retained_from, max_rows - purged)
+            INTO locked;
+        -- Each statement checks the fate again: if the shard is moved in between, a ctid identifies a different row.
+        target := format('r.%I = ANY (%L) AND %s', shard_key, shard.keys, sql.stored_fate);
+        -- A record that ended with the verdict abandoned needs no permanent tombstone. See idempotency_fate().
+        IF sql.built_in IS NULL AND locked.gone IS NOT NULL AND without_tombstones IS NOT NULL THEN
+            EXECUTE format($$
+                WITH deleted AS (
+                    DELETE FROM %2$s AS r USING %1$s.idempotency_attempt_history AS h
+                     WHERE %3$s = 'gone' AND r.ctid = ANY (%4$L) AND r.operation = ANY (%6$L) AND h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                       AND h.attempt = r.attempt AND h.event = 'abandoned' AND h.note IS NOT NULL
+                    RETURNING r.scope, r.operation, r.request_key
+                ), history AS (
+                    DELETE FROM %1$s.idempotency_attempt_history AS h USING deleted AS r
+                     WHERE h.scope = ANY (%5$L)
+                       AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                )
+                SELECT count(*) FROM deleted
+                $$, schema, records, target, locked.gone, shard.keys, without_tombstones) INTO changed;
+            purged := purged + changed;
+        END IF;
+        IF sql.built_in IS NULL AND locked.items IS NOT NULL THEN
+            EXECUTE format($$
+                DELETE FROM %s.idempotency_attempt_history AS h USING %s AS r
+                 WHERE %s IS NOT NULL AND r.ctid = ANY (%L) AND h.scope = ANY (%L)
+                   AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
+                $$, schema, records, target, locked.items, shard.keys);
+        END IF;
+        IF locked.deleted IS NOT NULL THEN
+            EXECUTE format($$DELETE FROM %s AS r WHERE %s = 'deleted' AND r.ctid = ANY (%L)$$,
+                           records, target, locked.deleted);
+            GET DIAGNOSTICS changed = ROW_COUNT;
+            purged := purged + changed;
+        END IF;
+        IF locked.gone IS NOT NULL THEN
+            EXECUTE format($$
+                WITH marked AS (
+                    UPDATE %1$s AS r
+                       SET %2$s,
+                           %3$I = GREATEST(r.%3$I, (%4$L::timestamptz[])[array_position(%5$L::tid[], r.ctid)])
+                     WHERE %6$s IS NOT NULL AND r.ctid = ANY (%7$L) RETURNING r.ctid AS item)
+                SELECT count(*), array_agg(item) FROM marked
+                $$, records, sql.mark_gone, sql.time_column, locked.times, locked.items, target, locked.gone)
+                INTO changed, tombstones;
+            EXECUTE format('SELECT %s.idempotency_drop_summaries($1, $2)', schema) USING records, tombstones;
+            purged := purged + changed;
+        END IF;
+        IF purged = max_rows THEN
+            RETURN;
+        END IF;
+    END LOOP;
+    -- Locked rows will be listed again, so the next batch lists that many more.
+    unavailable := CASE WHEN listed = wanted THEN listed - purged END;
+END
+$function$;
 
 CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_queries(
     schema regnamespace,

@@ -197,3 +197,11 @@ for key in "'debit:v1', '1'" "'consume:v1', '$message'" "'accept:v1', '1'" "'pay
     check "only the first reset finds the key $key" 'first=t second=f' \
         "$(named as_keeper -c "SELECT reset_request('5', $key) AS first" -c "SELECT reset_request('5', $key) AS second")"
 done
+
+# One shard gets more records and unfinished attempts than a statement of the purge lists.
+as_keeper -c "INSERT INTO idempotency_record (scope, operation, request_key, state, attempt, lease_until, completed_at)
+    SELECT 'many', 'note:v1', state || n, state, 1, at, CASE WHEN state = 'completed' THEN at END
+      FROM generate_series(1, 2500) AS n, unnest('{completed,unknown}'::text[]) AS state,
+           LATERAL (SELECT now() - interval '50 days') AS t (at)" -c 'SELECT reset_purge_summaries()'
+check 'a large batch purges every group of a shard' 'NOTICE:  5000 records purged' \
+    "$(as_operator -c 'CALL purge_idempotency(10000)' | tail -1)"

@@ -9,8 +9,8 @@
 -- 2. for each group, locks the attempts, deletes them or turns them into tombstones, and deletes their history.
 --
 -- It returns once it has purged max_rows, with the ctids of the new tombstones. The steps are separate and built at run
--- time because Citus locks rows only in a statement that names a single shard by constants. Without Citus, there is one
--- group.
+-- time because Citus locks rows only in a statement that names a single shard by constants. A group has at most 1,000
+-- attempts, because the cost of each grows with the length of those constants.
 --
 -- expired_before and forgotten_before are those of idempotency_fate(), and are compared with the end of the lease. As
 -- in idempotency_expiry(), an invalid contract is skipped. So is one that another transaction is changing.
@@ -18,7 +18,7 @@
 -- With the names of the parts in place of their placeholders, the two queries that select attempts are:
 --
 --   step 1        ... FROM ONLY records WHERE (range of leases) AND is_unfinished AND ended_at < $1
---                 LIMIT (rows still wanted + 100) ... GROUP BY shard_id
+--                 LIMIT (rows still wanted + 100) ... GROUP BY shard_id, part
 --   lock_records  SELECT ctid, ended_at_in_shard FROM ONLY records WHERE record_in_shard AND ctid = ANY (shard.items)
 --                 AND (is_unfinished AND ended_at_in_shard < $1) IS TRUE LIMIT (rows still wanted)
 --
@@ -68,7 +68,7 @@ BEGIN
         SELECT t.mark_gone, %1$s.idempotency_is_distributed($1)
           FROM %1$s.idempotency_record_tables() AS t WHERE t.built_in IS NULL
         $$, schema) INTO mark_gone, is_distributed USING records;
-    -- Without Citus, this expression is false for every record, so all candidates form one group.
+    -- Without Citus, this expression is false for every record, so all candidates count as one shard's.
     shard_id := CASE WHEN is_distributed THEN format('get_shard_id_for_distribution_column(%L, scope)', records)
                      ELSE 'scope IS NULL' END;
 
@@ -93,7 +93,10 @@ BEGIN
             WITH candidate AS MATERIALIZED (
                 SELECT r.scope, r.ctid AS item FROM ONLY %s AS r
                  WHERE r.lease_until >= '-infinity' AND r.lease_until < $1 AND %s AND %s < $1 LIMIT %s)
-            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items FROM candidate GROUP BY %s
+            SELECT array_agg(DISTINCT scope) AS scopes, array_agg(item) AS items
+              FROM (SELECT *, %5$s AS shard, (row_number() OVER (PARTITION BY %5$s) - 1) / 1000 AS part
+                      FROM candidate) AS c
+             GROUP BY shard, part
             $$, records, is_unfinished, ended_at, max_rows - purged + 100, shard_id)
             USING contract.expired_before
         LOOP
