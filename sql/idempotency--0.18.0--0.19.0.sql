@@ -627,6 +627,16 @@ BEGIN ATOMIC
       FROM part AS p;
 END;
 
+
+-- Covers: PROCEDURE purge_idempotency(int4, int8, interval)
+CREATE OR REPLACE PROCEDURE @extschema@.purge_idempotency(
+    batch_size int4 DEFAULT 10000,
+    max_rows int8 DEFAULT NULL,
+    time_limit interval DEFAULT NULL
+)
+LANGUAGE c
+AS 'MODULE_PATHNAME', 'idempotency_purge_0_1';
+
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
 
 -- On a Citus cluster, replaced views must read the shards as the table owner again.

@@ -273,7 +273,7 @@ END $$;
 -- A procedure that commits cannot be SECURITY DEFINER, so it leaves the work to idempotency_purge_step(), which runs as
 -- the owner.
 CREATE PROCEDURE @extschema@.purge_idempotency(
-    batch_size int4 DEFAULT 1000, max_rows int8 DEFAULT NULL, time_limit interval DEFAULT NULL
+    batch_size int4 DEFAULT 10000, max_rows int8 DEFAULT NULL, time_limit interval DEFAULT NULL
 )
 LANGUAGE plpgsql AS $$
 DECLARE

@@ -242,7 +242,7 @@ COMMENT ON FUNCTION @extschema@.idempotency_purge_step(int4, int8) IS
     'next_round until it is NULL';
 
 CREATE PROCEDURE @extschema@.purge_idempotency(
-    batch_size int4 DEFAULT 1000,
+    batch_size int4 DEFAULT 10000,
     max_rows int8 DEFAULT NULL,
     time_limit interval DEFAULT NULL
 )

@@ -74,7 +74,7 @@ export async function setRetention<Tx = ClientBase>(
 
 /** The options of `purge`. */
 export interface PurgeOptions {
-  /** The number of records per transaction. Default: 1000. */
+  /** The number of records per transaction. Default: 10,000. */
   batchSize?: number;
   /** The most records to delete in this call. Default: no limit. */
   maxRows?: number;
@@ -98,7 +98,7 @@ export async function purge(
   options?: PurgeOptions,
 ): Promise<void> {
   const checked = readOptions('purge()', options, PURGE_RULES, InvalidArgumentError);
-  const { batchSize = 1000, maxRows, timeLimitMs, schema = DEFAULT_SCHEMA } = checked;
+  const { batchSize = 10_000, maxRows, timeLimitMs, schema = DEFAULT_SCHEMA } = checked;
   if (!isPrisma(database) && typeof database?.query !== 'function') {
     throw new TypeError('database must be a node-postgres pool or client, or a Prisma client');
   }

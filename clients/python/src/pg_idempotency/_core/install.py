@@ -6,7 +6,7 @@ from typing import Any
 from .._database.drivers import driver, is_instance, is_postgresql_dialect
 from .._database.statements import DEFAULT_SCHEMA, Call, checked_retention, contract, install_script
 from .._support.option_forms import checked
-from .purging import Purge
+from .purging import DEFAULT_BATCH_SIZE, Purge
 
 
 def install(connection: object, *, schema: str = DEFAULT_SCHEMA) -> None:
@@ -69,7 +69,7 @@ def set_retention(
 def purge(
     connection: object,
     *,
-    batch_size: int = 1000,
+    batch_size: int = DEFAULT_BATCH_SIZE,
     time_limit: float | timedelta | None = None,
     schema: str = DEFAULT_SCHEMA,
 ) -> int:

@@ -7,6 +7,7 @@ from django.core.management.base import BaseCommand
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from ..._core.install import purge
+from ..._core.purging import DEFAULT_BATCH_SIZE
 from ..._database.statements import DEFAULT_SCHEMA
 
 
@@ -16,7 +17,7 @@ class Command(BaseCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument("--database", default=DEFAULT_DB_ALIAS, help="the database alias")
         parser.add_argument("--schema", default=DEFAULT_SCHEMA, help="the schema of the extension or the SQL edition")
-        parser.add_argument("--batch-size", type=int, default=1000, help="the number of records per transaction")
+        parser.add_argument("--batch-size", type=int, default=DEFAULT_BATCH_SIZE, help="records per transaction")
         parser.add_argument("--time-limit", type=float, help="start no batch after this many seconds")
 
     def handle(self, *args: Any, **options: Any) -> None:
