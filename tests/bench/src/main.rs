@@ -27,7 +27,7 @@ use anyhow::{Context, Result, bail};
 use clap::Parser;
 
 use crate::load::{Keys, Length, Load, RESPONSE};
-use crate::measures::{MEASURES, METHOD, RETIRED, STEADY};
+use crate::measures::{BACKLOG, MEASURES, METHOD, RETIRED, STEADY};
 use crate::report::{Failure, Report};
 use crate::server::Server;
 
@@ -179,7 +179,8 @@ fn run() -> Result<bool> {
     })?;
     for measure in MEASURES {
         let is_named = options.only.iter().any(|name| name == measure.name);
-        let is_default = options.only.is_empty() && ![STEADY, METHOD].contains(&measure.name);
+        let is_default =
+            options.only.is_empty() && ![STEADY, METHOD, BACKLOG].contains(&measure.name);
         if !is_named && !is_default {
             continue;
         }

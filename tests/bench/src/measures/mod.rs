@@ -10,6 +10,7 @@ mod method;
 mod pooler;
 mod positions;
 mod purge;
+mod purge_backlog;
 mod purge_scale;
 mod silence;
 mod steady;
@@ -40,6 +41,9 @@ pub const STEADY: &str = "steady";
 
 /// The slow check of the method, which is not part of a complete run either.
 pub const METHOD: &str = "method";
+
+/// The slow check that the purge keeps up, which is not part of a complete run either.
+pub const BACKLOG: &str = "purge_backlog";
 
 /// Names of earlier releases, which a script may still pass.
 pub const RETIRED: &[&str] = &[
@@ -92,10 +96,11 @@ pub const MEASURES: &[Measure] = &[
     measure("cache", "an index ten times shared_buffers", cache::run),
     measure("wal", "WAL of requests, purging and vacuum", wal::run),
     measure("growth", "rate as records grow", growth::run),
+    measure("purge", "purging, alone and under writers", purge::run),
     measure(
-        "purge",
-        "purging, alone and under eight writers",
-        purge::run,
+        BACKLOG,
+        "short purges against a batch consumer (runs only when named)",
+        purge_backlog::run,
     ),
     measure("purge_scale", "blocks that a purge reads", purge_scale::run),
     measure(

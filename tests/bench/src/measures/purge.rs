@@ -1,7 +1,7 @@
 //! Measures the purge rate on an idle server against a plain DELETE, and the effect of a purge on the latency of
 //! concurrent writers.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 
@@ -12,7 +12,8 @@ use crate::server::Server;
 use crate::{Bench, database, rounds};
 
 const DATABASE: &str = "purge";
-const WRITERS: u64 = 8;
+/// One writer keeps a core busy. Eight leave a small server no idle core for the purge.
+const WRITERS: [(u64, &str); 2] = [(1, "1 writer, async commit"), (8, "8 writers, sync commit")];
 /// The number of unexpired records, which a purge reads but keeps.
 const FRESH: u64 = 100_000;
 /// The `created_at` of an expired record.
@@ -31,7 +32,7 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let expired = if bench.long {
         bench.rows
     } else {
-        bench.rows / 4
+        bench.rows / 2
     };
     let rounds = bench.rounds.min(5);
     database::create(server, DATABASE, bench.accounts)?;
@@ -51,59 +52,79 @@ pub fn run(bench: &Bench, report: &mut Report) -> Result<()> {
         Ok(expired as f64 / (to - from))
     })?;
 
-    let rate = median(rates.of(PURGE));
-    let (mut ratios, mut idle, mut busy) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        fill(bench, expired, PAST_RETENTION)?;
+    let records = number(expired as f64);
+    let group = format!("records deleted per second, {records} expired");
+    rates.tell(report, &group, "/s");
+    rates.compare_with_target(report, &group, PURGE, DELETE, Reach::AtLeast(0.08));
+
+    // Long enough to outlast the purge, which works only a ninth of the time while other sessions are active.
+    let seconds = (9.0 * expired as f64 / median(rates.of(PURGE))) as u64 + 2;
+    for (clients, writers) in WRITERS {
         let load = Load {
-            clients: WRITERS,
-            // Long enough to outlast the purge, which works only a ninth of the time while other sessions are active.
-            length: Length::Seconds(bench.seconds.max((12.0 * expired as f64 / rate) as u64 + 1)),
-            ..bench.load(DATABASE).synchronous()
+            clients,
+            length: Length::Seconds(bench.seconds.max(seconds)),
+            synchronous: clients > 1,
+            ..bench.load(DATABASE)
         };
-        // The first change to a page after a checkpoint logs the whole page. Without a warm-up, that would slow only
-        // the baseline.
-        let warm_up = Load {
-            length: Length::Seconds(bench.seconds),
-            ..load
-        };
-        warm_up.run(server, DEBIT.extension)?;
-        // The baseline runs as long as the load during the purge, because a few disk stalls dominate a short run's p99.
-        let before = load
-            .latencies(server, DEBIT.extension)?
-            .p99(0.0, f64::INFINITY)?;
-        let (latencies, purged) = std::thread::scope(|scope| {
-            let writers = scope.spawn(|| load.latencies(server, DEBIT.extension));
-            let purged = purge(server, DATABASE, expired);
-            (writers.join(), purged)
-        });
-        let latencies = latencies
-            .ok()
-            .context("the writers' thread ended early")??;
-        let (from, to) = purged?;
-        let during = latencies.p99(from, to)?;
-        ratios.push(during / before);
-        idle.push(before);
-        busy.push(during);
+        let (mut ratios, mut paces) = (Vec::new(), Vec::new());
+        for _ in 0..rounds {
+            let round = purge_under_load(bench, load, expired)?;
+            ratios.push(round.p99_during / round.p99_before);
+            paces.push(round.pace);
+            let group = format!("p99 of a new debit, {writers}");
+            report.sample(&group, "without a purge", "ms", round.p99_before);
+            report.sample(&group, "while records are purged", "ms", round.p99_during);
+        }
+        let name = format!("p99 while {records} records are purged / without: {writers}");
+        report.figure(name, Reach::AtMost(1.2), ratios);
+        // Above 1, a purge that runs continuously keeps up without ending its pauses.
+        let name = format!("records purged / records written per second: {writers}");
+        report.figure(name, Reach::Told, paces);
     }
     let deadlocks = format!("SELECT deadlocks FROM pg_stat_database WHERE datname = '{DATABASE}'");
     if server.number(DATABASE, &deadlocks)? > 0 {
         bail!("a purge and a writer waited for each other");
     }
-
-    let records = number(expired as f64);
-    let group = format!("records deleted per second, {records} expired");
-    rates.tell(report, &group, "/s");
-    rates.compare_with_target(report, &group, PURGE, DELETE, Reach::AtLeast(0.08));
-    report.figure(
-        format!("p99 of {WRITERS} writers while {records} records are purged / without"),
-        Reach::AtMost(1.3),
-        ratios,
-    );
-    let group = "p99 of a new debit, 8 writers, sync commit";
-    report.rate(group, "without a purge", "ms", idle);
-    report.rate(group, "while records are purged", "ms", busy);
     database::drop(server, DATABASE)
+}
+
+struct Round {
+    p99_before: f64,
+    p99_during: f64,
+    /// The purge's rate, relative to that of the writers without a purge.
+    pace: f64,
+}
+
+/// Runs the load without a purge, and then with a purge of `expired` records.
+fn purge_under_load(bench: &Bench, load: Load<'_>, expired: u64) -> Result<Round> {
+    let server = &bench.server;
+    // Without the debits of earlier rounds, each purge reads about the same number of records.
+    server.run(DATABASE, "TRUNCATE request_result")?;
+    database::add_debits(bench, DATABASE, FRESH, "now()")?;
+    fill(bench, expired, PAST_RETENTION)?;
+    // The first change to a page after a checkpoint logs the whole page. Without a warm-up, that would slow only the
+    // baseline.
+    let warm_up = Load {
+        length: Length::Seconds(bench.seconds),
+        ..load
+    };
+    let write_rate = warm_up.run(server, DEBIT.extension)?.rate;
+    // The baseline runs as long as the load during the purge, because a few disk stalls dominate a short run's p99.
+    let before = load.latencies(server, DEBIT.extension)?;
+    let (during, purged) = std::thread::scope(|scope| {
+        let writers = scope.spawn(|| load.latencies(server, DEBIT.extension));
+        // The first calls of new sessions are slow, and would dominate the p99 of a short purge.
+        std::thread::sleep(Duration::from_millis(500));
+        let purged = purge(server, DATABASE, expired);
+        (writers.join(), purged)
+    });
+    let during = during.ok().context("the writers' thread ended early")??;
+    let (from, to) = purged?;
+    Ok(Round {
+        p99_before: before.p99(0.0, f64::INFINITY)?,
+        p99_during: during.p99(from, to)?,
+        pace: expired as f64 / (to - from) / write_rate,
+    })
 }
 
 /// Adds records whose `created_at` is the given SQL expression.
