@@ -3,5 +3,5 @@ import pg from 'pg';
 import { purge } from 'pg-idempotency';
 
 const pool = new pg.Pool();
-await purge(pool, { timeLimitMs: 300_000 });
+await purge(pool, { timeLimitMs: 540_000 });
 await pool.end();
