@@ -643,6 +643,24 @@ SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.suppo
 SELECT @extschema@.idempotency_distribute_views()
  WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
+-- The owner may have altered or replaced a released table, so missing objects are skipped.
+DO $do$
+DECLARE
+    command text;
+BEGIN
+    FOREACH command IN ARRAY ARRAY[
+        $command$COMMENT ON COLUMN @extschema@.idempotency_purge_state.started_at IS
+    'Time at which the round began, or the first of the unfinished rounds before it'$command$
+    ]::text[] LOOP
+        BEGIN
+            EXECUTE command;
+        EXCEPTION WHEN undefined_table OR undefined_column OR undefined_object OR wrong_object_type THEN
+            NULL;
+        END;
+    END LOOP;
+END
+$do$;
+
 -- New objects get the owners and privileges of a fresh installation, regardless of who runs the update and of default
 -- privileges. Only the table owner gets privileges here: pg_dump omits grants that an extension script makes, so the
 -- owner runs idempotency_sync_grants() after the update.

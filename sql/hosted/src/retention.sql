@@ -41,7 +41,9 @@ DECLARE
     t record;
     terms record;
     batch record;
-    marked int8;
+    change text;
+    tids tid[];
+    changed int8;
     -- Parts of the statements, in which r is the record.
     subscript text := '1';
     is_of_operation text := 'true';
@@ -111,7 +113,7 @@ BEGIN
                          THEN COALESCE((SELECT r.ctid FROM ONLY %1$s AS r WHERE r.ctid = b.last), $1) END AS stopped_at
           FROM (SELECT array_agg(r.tid) FILTER (WHERE r.is_deleted) AS deleted,
                        array_agg(r.tid) FILTER (WHERE NOT r.is_deleted) AS marked,
-                       array_agg(r.tid) FILTER (WHERE r.has_history) AS attempts, (array_agg(r.tid))[$3] AS last
+                       bool_or(r.has_history) AS has_history, (array_agg(r.tid))[$3] AS last
                   FROM (SELECT r.ctid AS tid, %6$s AS has_history,
                                CASE WHEN NULLIF($7[%2$s], 'infinity') IS NULL THEN NOT (%7$s)
                                     ELSE %5$s < $7[%2$s] OR %4$s = 'gone' END AS is_deleted
@@ -124,23 +126,29 @@ BEGIN
         $$, relation, subscript, t.completed_at, state, retained_from, has_history, needs_tombstone, is_of_operation)
        INTO batch USING first, until, max_rows, terms.subscripts, terms.latest, terms.expired, terms.forgotten;
     stopped_at := batch.stopped_at;
+    purged := 0;
 
     -- A subquery hides each array from the planner, so that the plan does not depend on its length.
-    IF batch.attempts IS NOT NULL THEN
-        EXECUTE format($$
-            DELETE FROM idempotency_attempt_history AS h USING ONLY %s AS r
-             WHERE r.ctid = ANY ((SELECT $1)::tid[])
-               AND h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key
-            $$, relation) USING batch.attempts;
-    END IF;
-    EXECUTE format('DELETE FROM ONLY %s WHERE ctid = ANY ((SELECT $1)::tid[])', relation) USING batch.deleted;
-    GET DIAGNOSTICS purged = ROW_COUNT;
-    IF batch.marked IS NOT NULL THEN
-        EXECUTE format('UPDATE ONLY %s AS r SET %s, %I = %s WHERE r.ctid = ANY ((SELECT $1)::tid[])',
-                       relation, t.mark_gone, t.completed_at, retained_from) USING batch.marked;
-        GET DIAGNOSTICS marked = ROW_COUNT;
-        purged := purged + marked;
-    END IF;
+    FOR change, tids IN VALUES
+        (format('DELETE FROM ONLY %s AS r', relation), batch.deleted),
+        (format('UPDATE ONLY %s AS r SET %s, %I = %s', relation, t.mark_gone, t.completed_at, retained_from),
+         batch.marked)
+    LOOP
+        CONTINUE WHEN tids IS NULL;
+        change := change || ' WHERE r.ctid = ANY ((SELECT $1)::tid[])';
+        IF batch.has_history THEN
+            EXECUTE format($$
+                WITH changed AS (%s RETURNING r.scope, r.operation, r.request_key), history AS (
+                    DELETE FROM idempotency_attempt_history AS h USING changed AS r
+                     WHERE h.scope = r.scope AND h.operation = r.operation AND h.request_key = r.request_key)
+                SELECT count(*) FROM changed
+                $$, change) INTO changed USING tids;
+        ELSE
+            EXECUTE change USING tids;
+            GET DIAGNOSTICS changed = ROW_COUNT;
+        END IF;
+        purged := purged + changed;
+    END LOOP;
 END $function$;
 
 -- Purges one batch of up to max_rows records from one table, for purge_idempotency() and purge_idempotency_batch().

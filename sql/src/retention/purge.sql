@@ -35,7 +35,8 @@ COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_total IS
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_read IS
     'Number of blocks that the round has read or skipped';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.records_purged IS 'Number of records that the round has purged';
-COMMENT ON COLUMN @extschema@.idempotency_purge_state.started_at IS 'Time at which the round began';
+COMMENT ON COLUMN @extschema@.idempotency_purge_state.started_at IS
+    'Time at which the round began, or the first of the unfinished rounds before it';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.finished_at IS
     'Time at which the round ended; NULL if it has not';
 COMMENT ON COLUMN @extschema@.idempotency_purge_state.blocks_skipped IS 'Number of blocks that the round has skipped';

@@ -35,14 +35,13 @@ WITH contracts AS MATERIALIZED (
 ), batch AS MATERIALIZED (
     SELECT array_agg(r.tid) FILTER (WHERE r.is_deleted) AS deleted,
            array_agg(r.tid) FILTER (WHERE NOT r.is_deleted) AS marked,
-           array_agg(r.tid) FILTER (WHERE r.has_history) AS attempts,
            (array_agg(r.tid))[$3] AS last
       -- One scan finds and locks the due records, and skips those that another transaction has locked. It must follow
       -- ctid order, so CASE keeps it from using an index that a DBA has added. A tombstone stores its commit time.
       --
       -- A record that was updated since the snapshot is checked again, and is returned with its new ctid. The following
       -- steps cannot see that version, and so leave it to a later batch.
-      FROM (SELECT r.ctid AS tid, {has_history} AS has_history,
+      FROM (SELECT r.ctid AS tid,
                    CASE WHEN {record_tombstone_cutoff} IS NULL THEN NOT ({needs_tombstone})
                         ELSE {is_forgotten} OR {state} = 'gone' END AS is_deleted
               FROM ONLY {relation} AS r
@@ -55,7 +54,7 @@ WITH contracts AS MATERIALIZED (
 ), deleted AS (
     -- After the commit, these keys are new again. A call whose conflicting record has vanished reserves its key again.
     DELETE FROM ONLY {relation} AS r WHERE r.ctid = ANY ((SELECT b.deleted FROM batch AS b)::tid[]) AND {pause}
-    RETURNING true
+    RETURNING true{history_columns}
 ), bounds AS (
     SELECT tstzrange(min(r.{completed_at}), max(r.{completed_at}), '[]') AS times
       FROM ONLY {relation} AS r WHERE r.ctid = ANY ((SELECT b.marked FROM batch AS b)::tid[])
@@ -66,7 +65,7 @@ WITH contracts AS MATERIALIZED (
     UPDATE ONLY {relation} AS r
        SET {mark_gone}, {completed_at} = GREATEST(r.{completed_at}, {commit_by_id}, {commit_by_period})
      WHERE r.ctid = ANY ((SELECT b.marked FROM batch AS b)::tid[])
-    RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor()
+    RETURNING r.tableoid, r.ctid, {schema}.idempotency_offer_processor(){history_columns}
 ){delete_history}
 -- If the batch is full, the block and item are those of its last record. Otherwise they are NULL. The new ctid of an
 -- updated record can be anywhere, so the start of the range takes its place.
