@@ -45,6 +45,7 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
+        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN SHARE ROW EXCLUSIVE MODE$command$,
         $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
         $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
         $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
