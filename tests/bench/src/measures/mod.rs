@@ -5,6 +5,7 @@ mod cache;
 mod calls;
 mod growth;
 mod import;
+mod items;
 mod memory;
 mod method;
 mod pooler;
@@ -90,6 +91,7 @@ pub const MEASURES: &[Measure] = &[
     measure("silence", "what a replay writes", silence::run),
     measure("hot", "one hot account, 32 clients", calls::hot),
     measure("batches", "messages by the batch", batches::run),
+    measure("items", "debit_batch and run_batch", items::run),
     measure("positions", "a long log in one transaction", positions::run),
     measure("pooler", "10,000 clients behind a pooler", pooler::run),
     measure("storage", "WAL and disk space per key", storage::run),
