@@ -63,6 +63,28 @@ setup -c "BEGIN; SELECT count(debit_once(n, 'all', 1)) FROM generate_series(11, 
 check 'only the first round is debited' 9990 "$(call 'sum(balance) FROM account WHERE account_id BETWEEN 11 AND 20')"
 check 'only the first round has records' 10 "$(count 'request_result WHERE account_id BETWEEN 11 AND 20')"
 
+# Batches whose items are on several workers. items FUNCTION_CALL prints each item's verdict, and whether it is a replay.
+items() { call "string_agg(verdict || CASE WHEN replayed THEN ' again' ELSE '' END, ', ' ORDER BY ordinality) FROM $1"; }
+debits="debit_batch('{31,32,33,34,31,31,99}', '{a,a,a,a,a,big,a}', '{1,2,3,4,1,1000,1}')"
+check 'a batch debits accounts' 'completed, completed, completed, completed, completed again, refused, failed' "$(items "$debits")"
+check 'a worker replays that batch' "$(printf 'completed again, %.0s' {1..5})refused again, failed" "$(via_worker items "$debits")"
+check 'a worker debits a batch' 'completed, completed again, refused' \
+    "$(via_worker items "debit_batch('{33,32,34}', '{b,a,b}', '{10,2,1000}')")"
+check 'the batches have debited each item once' 3980 "$(call 'sum(balance) FROM account WHERE account_id BETWEEN 31 AND 34')"
+check "a single call raises the batch's refusal" P0001 "$(sqlstate_of call "debit_once(31, 'big', 1000)")"
+check 'the view shows that refusal' 'refused 422 P0001 {"amount": 1000}' "$(PGUSER=keeper call \
+    "concat_ws(' ', state, http_status, sqlstate, request) FROM idempotency_keys WHERE scope = '31' AND request_key = 'big'")"
+setup <<'SQL'
+CREATE FUNCTION pay_all(scopes text[], keys text[], requests jsonb[]) RETURNS TABLE (n bigint, response jsonb) LANGUAGE sql AS $$
+    SELECT n, pay(jsonb_build_object('tenant', s, 'key', k)) FROM unnest(scopes, keys) WITH ORDINALITY AS u (s, k, n)
+$$;
+SQL
+requests() { items "run_batch('{$1}', 'batch:v1', '{item,item,item}', '{1,1,1}', 'pay_all(text[], text[], jsonb[])')"; }
+check 'a batch runs its effect' 'completed, completed, completed again' "$(requests t1,t2,t1)"
+check 'a worker replays its items, and runs a new one' 'completed again, completed, completed again' "$(via_worker requests t2,t3,t1)"
+check 'the effect has run once for each key' 3 "$(count "payment WHERE key = 'item'")"
+setup -c "DELETE FROM payment WHERE key = 'item'"
+
 # Messages that credit an account.
 id="'0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f'"
 credit="consume_once('s', $id, 4, 5, '{\"a\": 1}')"

@@ -9,7 +9,8 @@ PGUSER=keeper setup -c "SELECT grant_idempotency('app', 'read', '{s}')"
 # An open transaction holds the key of each of these calls.
 calls=("debit_once(1, 'k', 1)" "consume_once('s', md5('')::uuid, 1, 1)" "accept_message('s', 'm')" "accept_messages('s', '{a, b}')"
     "accept_position('s', 'log', 1)" "run_sql_once('s', 'op:v1', 'k', '1', 'SELECT 1')" "begin_attempt('s', 'op:v1', 'new', '1')"
-    "complete_attempt('s', 'op:v1', 'owned', md5('')::uuid, '1')")
+    "complete_attempt('s', 'op:v1', 'owned', md5('')::uuid, '1')" "debit_batch('{1}', '{k}', '{1}')"
+    "run_batch('{s}', 'op:v1', '{k}', '{1}', 'now()')")
 hold "$(printf 'SELECT %s; ' "${calls[@]}")"
 # An unbounded wait fails the test instead of hanging it.
 export PGOPTIONS='-c statement_timeout=60s'

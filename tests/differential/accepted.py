@@ -38,6 +38,16 @@ def attempt_key(statement: str) -> str | None:
     return match and match[1]
 
 
+def is_waiting_past_a_savepoint(it: Difference) -> bool:
+    for waiter in it.waiting:
+        holders = {step.session for step in it.other_steps(waiter) if step.statement == "SAVEPOINT s"}
+        for step in it.steps_since_statement_of(waiter):
+            has_failed = any(re.match("[0-9P]{5}", step.results.get(holder, "")) for holder in holders)
+            if has_failed or (step.session in holders and step.statement == "ROLLBACK TO s"):
+                return True
+    return False
+
+
 def lacks_foreign_key_lock(it: Difference) -> bool:
     """Direct access omits the foreign key's lock on the account only at READ COMMITTED."""
     return (it.implementation, it.level) == ("direct", "read committed")
@@ -93,6 +103,18 @@ def direct_access_has_another_reason_for_40001(it: Difference) -> bool:
     return is_move and {it.expected, it.actual} == {DEPENDENCIES, "40001"}
 
 
+def direct_batch_locks_accounts_first(it: Difference) -> bool:
+    """While it waits, a batch holds its lower accounts instead of its keys. That changes who waits, and who is next."""
+    has_waited = it.session in it.waiting or it.session is None
+    return lacks_foreign_key_lock(it) and has_waited and any("debit_batch" in call for call in it.waiting.values())
+
+
+def direct_batch_is_awaited_past_a_savepoint(it: Difference) -> bool:
+    """A subtransaction inserts the batch's keys. After it ends, PostgreSQL waits for the top transaction."""
+    has_batch = any(re.search("(debit|run)_batch", step.statement) for step in it.steps)
+    return lacks_foreign_key_lock(it) and has_batch and is_waiting_past_a_savepoint(it)
+
+
 def sql_edition_batch_holds_lower_ids(it: Difference) -> bool:
     """With a timeout, only the extension's batch waits before it inserts."""
     if not (it.implementation == "sql_edition" and it.actual.startswith(WAITS) and it.timeout):
@@ -109,15 +131,7 @@ def sql_edition_batch_holds_lower_ids(it: Difference) -> bool:
 
 def sql_edition_waits_past_a_savepoint(it: Difference) -> bool:
     """With a timeout, a subtransaction inserts the key. After it ends, PostgreSQL waits for the top transaction."""
-    if not (it.implementation == "sql_edition" and it.timeout):
-        return False
-    for waiter in it.waiting:
-        holders = {step.session for step in it.other_steps(waiter) if step.statement == "SAVEPOINT s"}
-        for step in it.steps_since_statement_of(waiter):
-            has_failed = any(re.match("[0-9P]{5}", step.results.get(holder, "")) for holder in holders)
-            if has_failed or (step.session in holders and step.statement == "ROLLBACK TO s"):
-                return True
-    return False
+    return it.implementation == "sql_edition" and bool(it.timeout) and is_waiting_past_a_savepoint(it)
 
 
 def sql_edition_checks_the_account_first(it: Difference) -> bool:
@@ -211,6 +225,8 @@ ACCEPTED = [
     direct_access_queues_for_the_account,
     direct_access_finds_an_account_inserted_again,
     direct_access_has_another_reason_for_40001,
+    direct_batch_locks_accounts_first,
+    direct_batch_is_awaited_past_a_savepoint,
     sql_edition_batch_holds_lower_ids,
     sql_edition_waits_past_a_savepoint,
     sql_edition_checks_the_account_first,

@@ -4,6 +4,11 @@ CREATE FUNCTION withdraw(request jsonb) RETURNS jsonb LANGUAGE sql AS $$
     RETURNING to_jsonb(balance)
 $$;
 
+CREATE FUNCTION withdraw_all(scopes text[], keys text[], requests jsonb[]) RETURNS TABLE (n int8, response jsonb)
+LANGUAGE sql AS $$
+    SELECT n, withdraw(r) FROM (SELECT * FROM unnest(requests) WITH ORDINALITY AS u (r, n) ORDER BY r -> 0, n) AS u
+$$;
+
 CREATE FUNCTION reserve_and_complete(scope text, operation text, key text, request jsonb) RETURNS idempotency_outcome
 LANGUAGE plpgsql AS $$
 DECLARE

@@ -11,6 +11,8 @@ from harness.selection import LONG
 # The number of schedules for each workload of workloads.py, at each level, with LONG=1. Other runs divide it.
 SCHEDULES = {
     "debit_once": 400,
+    "debit_batch": 400,
+    "run_batch": 300,
     "consume_once": 300,
     "accept_message": 150,
     "accept_messages": 450,
@@ -24,7 +26,7 @@ SCHEDULES = {
 }
 DIVISORS = {"read_committed": 20, "repeatable_read": 40, "serializable": 40}
 # Without LONG=1, only these run above READ COMMITTED.
-ON_EVERY_LEVEL = "debit_once", "attempts", "mixed"
+ON_EVERY_LEVEL = "debit_once", "debit_batch", "attempts", "mixed"
 
 
 def runs():
@@ -42,7 +44,7 @@ def test_differential(sh, start_server, name):
     start_server("autovacuum = off", shared=True, template=True)
     sh.once("psycopg", "setup_psycopg")
     # Hand-written SQL reads other rows, so it has other dependencies at SERIALIZABLE.
-    has_plain = workload.startswith("debit") and level != "serializable"
+    has_plain = workload in ("debit_once", "debits_and_plain_sql") and level != "serializable"
     implementations = ["direct", "sql_edition"] + ["plain"] * has_plain
     schedules = SCHEDULES[workload] // (1 if LONG else DIVISORS[level])
     arguments = workload, level.replace("_", " "), os.environ.get("SEED") or 0, schedules, *implementations

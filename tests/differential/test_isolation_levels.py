@@ -13,6 +13,7 @@ GUARANTEES = sorted({file for row in ROWS for file in re.findall(r"`regress/sql/
 assert GUARANTEES, "guarantees.md names no regression file above READ COMMITTED"
 # Direct access has the same steps at both levels, so these run only at SERIALIZABLE.
 OTHERS = """account/big_amounts account/credit_delivery_redelivery_mismatch account/debit_first_call_and_retry
+    account/debit_batch account/debit_batch_equals_its_items request/run_batch request/run_batch_effects
     account/find_and_abandon_credits account/nested_in_a_transaction account/row_security_on_account
     account/unknown_account_without_foreign_key_check maintenance/monitoring/counters
     maintenance/retention/late_transactions maintenance/tables/additions_are_honoured

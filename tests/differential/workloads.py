@@ -27,9 +27,20 @@ class Choices(Random):
         return self.choice([1, 1, 2])
 
 
+def array(elements: list) -> str:
+    return f"'{{{','.join(map(str, elements))}}}'"
+
+
 def debit(it: Choices) -> str:
     key, account = it.randrange(6), it.usually(it.account(), 3)
     return f"SELECT debit_once({account}, '{key}', {it.usually([2, 5, 10, 30, 60, 70][key], 0, 1, 200)})"
+
+
+def debit_batch(it: Choices) -> str:
+    keys = it.choices(range(6), k=it.choice([1, 3, 4]))
+    accounts = [it.usually(it.account(), 3) for _ in keys]
+    amounts = [it.usually([2, 5, 10, 30, 60, 70][key], 0, 1, 200) for key in keys]
+    return f"SELECT * FROM debit_batch({array(accounts)}, {array(keys)}, {array(amounts)})"
 
 
 def credit(it: Choices) -> str:
@@ -72,6 +83,14 @@ def request(it: Choices) -> str:
         f"abandon_request({key})": 1,
     }
     return f"SELECT state, replayed, response, http_status FROM {it.weighted(calls)}"
+
+
+def request_batch(it: Choices) -> str:
+    keys = it.choices(range(4), k=it.choice([1, 2, 4]))
+    scopes = [it.usually("s1", "s2", "NULL") for _ in keys]
+    bodies = [f'"{[key % 2 + 1, it.usually([5, 30, 60, 70][key], 1)]}"' for key in keys]
+    arguments = f"{array(scopes)}, 'a:v1', {array(keys)}, {array(bodies)}"
+    return f"SELECT * FROM run_batch({arguments}, 'withdraw_all(text[], text[], jsonb[])')"
 
 
 def attempt(it: Choices) -> str:
@@ -149,6 +168,8 @@ def account_change(it: Choices) -> str:
 # A workload of one function reaches races that are too rare in a mixture.
 WORKLOADS = {
     "debit_once": [debit],
+    "debit_batch": [debit_batch, debit_batch, debit, credit],
+    "run_batch": [request_batch, request_batch, request],
     "consume_once": [credit],
     "accept_message": [message],
     "accept_messages": [batch],

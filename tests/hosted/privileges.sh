@@ -23,6 +23,7 @@ run -c 'INSERT INTO idempotency.account VALUES (1, 1000)' -c 'CREATE SCHEMA shop
     -c "SELECT idempotency.configure_operation('refuse:v1', '{\"save_refusals\": true}')"
 check 'level use can debit' '{"balance": 900}' "$(run -U app -c "SELECT idempotency.debit_once(1, 'k', 100)")"
 run -U app -c 'CREATE FUNCTION shop.who(jsonb) RETURNS jsonb RETURN to_jsonb(current_user)'
+run -U app -c "CREATE FUNCTION shop.answer(text[], text[], jsonb[]) RETURNS TABLE (n bigint, r jsonb) BEGIN ATOMIC SELECT 1, \$3[1]; END"
 check "effects run with the caller's privileges" '"app"' \
     "$(run -U app -c "SELECT response FROM idempotency.run_once('s', 'who:v1', 'k', '1', 'shop.who(jsonb)')")"
 check 'level use can store a refusal' refused "$(run -U app \
@@ -33,8 +34,8 @@ for wrong in NULL "'shop.who(jsonb)', $INVALID_STATUS" "'now()'"; do
         "$(sqlstate_of run -U app -c "SELECT idempotency.run_once('s', 'who:v1', 'wrong', '1', $wrong)")"
 done
 
-# These six qualify every name. Any other routine that a granted role can call needs a fixed path or an SQL-standard body.
-KNOWN='idempotency_call_command idempotency_call_function idempotency_run purge_idempotency run_once run_sql_once'
+# These seven qualify every name. Any other routine that a granted role can call needs a fixed path or an SQL-standard body.
+KNOWN='idempotency_call_command idempotency_call_function idempotency_run purge_idempotency run_batch run_once run_sql_once'
 check "only known routines resolve names under the caller's search_path" "$KNOWN" "$(results -c "BEGIN;
     SELECT idempotency.grant_idempotency('app', unnest('{read,support,operate}'::text[]), '{*}');
     SELECT proname || CASE WHEN prosecdef THEN ':definer' ELSE '' END FROM pg_proc
@@ -75,15 +76,21 @@ SELECT state FROM pg_temp.key, find_request(a || b, 'type:v1', '1');
 SELECT state FROM pg_temp.key, abandon_request(a || b, 'type:v1', '2');
 SELECT state FROM pg_temp.key, run_sql_once(a || b, 'type:v1', '3', '1', 'SELECT 1');
 SELECT state FROM pg_temp.key, begin_attempt(a || b, 'type:v1', '4', '1');
+SELECT verdict FROM pg_temp.key, debit_batch('{1}', ARRAY[a || b], '{1}');
+SELECT verdict FROM pg_temp.key,
+    run_batch(ARRAY[a || b], 'type:v1', '{5}', '{1}', 'shop.answer(pg_catalog.text[], pg_catalog.text[], pg_catalog.jsonb[])');
 ROLLBACK;
 SQL
 # consume_once adds 1 to the balance of 900 that the debit above has left.
 check "no call uses the caller's types" "compiled=t consume_once=901 verdict=accepted accept_message=f state=acquired \
-request_key=1 state=completed state=completed state=abandoned state=completed state=acquired" "$(<"$WORK/types")"
+request_key=1 state=completed state=completed state=abandoned state=completed state=acquired verdict=completed verdict=completed" \
+    "$(<"$WORK/types")"
 
 PGOPTIONS='-c search_path=idempotency -c client_min_messages=warning'
 check 'an internal function cannot commit a pending key' 55000 \
     "$(sqlstate_of run -U app -c "SELECT FROM idempotency_begin_effect('s', 'a:v1', 'k', '1', 200, NULL)")"
+check 'an internal function cannot commit the pending keys of a batch' 55000 \
+    "$(sqlstate_of run -U app -c "SELECT FROM idempotency_begin_batch('{s,s}', 'a:v1', '{k,l}', '{1,1}', NULL)")"
 
 # find_attempt() hides columns by access level. This attempt has the request 1 and the recovery data 2.
 run -U app -c "SELECT FROM begin_attempt('s', 'charge:v1', 'shown', '1', token => md5('')::uuid)" \

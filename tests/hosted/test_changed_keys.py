@@ -31,14 +31,18 @@ HARMLESS_CHANGES = {
 NO_ARBITER = "42P10"
 
 SET_UP = """
-    INSERT INTO account VALUES (1, 100), (2, 100), (3, 0);
+    INSERT INTO account VALUES (1, 100), (2, 100), (3, 0), (4, 100);
     SELECT accept_position('s', 'one', 1), accept_position('s', 'batch', 1);
     CREATE TABLE public.work (call text);
     CREATE FUNCTION public.work(call text) RETURNS jsonb LANGUAGE sql
-        AS 'INSERT INTO public.work VALUES (call) RETURNING to_jsonb(call)'"""
+        AS 'INSERT INTO public.work VALUES (call) RETURNING to_jsonb(call)';
+    CREATE FUNCTION public.work_all(text[], text[], jsonb[]) RETURNS TABLE (n bigint, response jsonb) LANGUAGE sql
+        AS $$SELECT 1, public.work('run_batch')$$"""
 CALLS = {
     "debit_once": "SELECT debit_once(1, 'k', 1)",
     "debit_request": "SELECT debit_request(2, 'k', 1)",
+    "debit_batch": "SELECT debit_batch('{4}', '{k}', '{1}')",
+    "run_batch": "SELECT run_batch('{s}', 'a:v1', '{batch}', '{1}', 'work_all(text[], text[], jsonb[])')",
     "consume_once": "SELECT consume_once('s', md5('m')::uuid, 3, 1)",
     "accept_message": "SELECT work('accept_message') WHERE accept_message('s', 'one')",
     "accept_messages": "SELECT work('accept_messages') FROM accept_messages('s', '{batch}') WHERE verdict = 'accepted'",
@@ -56,6 +60,7 @@ TIMES_PERFORMED = """
     SELECT call, count(*) FROM public.work GROUP BY call
     UNION ALL SELECT 'debit_once', 100 - balance FROM account WHERE account_id = 1 AND balance < 100
     UNION ALL SELECT 'debit_request', 100 - balance FROM account WHERE account_id = 2 AND balance < 100
+    UNION ALL SELECT 'debit_batch', 100 - balance FROM account WHERE account_id = 4 AND balance < 100
     UNION ALL SELECT 'consume_once', balance FROM account WHERE account_id = 3 AND balance > 0"""
 ONCE_EACH = dict.fromkeys(CALLS, 1)
 

@@ -21,8 +21,14 @@ FIRST_CALLS = [
     "accept_position('s', 'log', 1)",
     "accept_positions('s', 'log', '{1,2}')",
     "run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 2')",
+    "debit_batch('{1,1}', '{k,refused}', '{1,100}')",
 ]
-REPLAYS = [*FIRST_CALLS, "reserve_request('s', 'a:v1', 'k', '1')", *ATTEMPT_REPLAYS]
+REPLAYS = [
+    *FIRST_CALLS,
+    "reserve_request('s', 'a:v1', 'k', '1')",
+    "run_batch('{s}', 'a:v1', '{k}', '{1}', 'now()')",
+    *ATTEMPT_REPLAYS,
+]
 CONTENTS = f"""
     INSERT INTO account VALUES (1, 10);
     SELECT begin_attempt('s', 'b:v1', k, '1', '1 hour', {TOKEN}) FROM unnest('{{completed,refused}}'::text[]) AS k;

@@ -10,6 +10,7 @@ CONTENTS = """
     INSERT INTO account VALUES (1, 100), (2, 100);
     SELECT debit_once(2, 'old', 1), consume_once('s', md5('old')::uuid, 2, 1), grant_idempotency('app', 'use', '{*}');
     CREATE FUNCTION public.audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+    CREATE FUNCTION public.answer(text[], text[], jsonb[]) RETURNS TABLE (n int8, r jsonb) LANGUAGE sql AS 'SELECT 1, $3[1]';
     CREATE TABLE public.other ();
     GRANT SELECT ON public.other TO app"""
 ENABLE = "ALTER TABLE account ENABLE ROW LEVEL SECURITY;"
@@ -31,6 +32,9 @@ FIRST_CALLS = [
     ("account", DEBIT),
     ("account", "consume_once('s', md5('new')::uuid, 2, 1)"),
     ("request_result", DEBIT),
+    ("account", "debit_batch('{2}', '{new}', '{1}')"),
+    ("request_result", "debit_batch('{2}', '{new}', '{1}')"),
+    ("idempotency_record", "run_batch('{s}', 'a:v1', '{k}', '{1}', 'public.answer(text[], text[], jsonb[])')"),
     ("processed_message", "consume_once('s', md5('new')::uuid, 2, 1)"),
     ("accepted_message", "accept_message('s', 'm')"),
     ("accepted_message", "accept_messages('s', '{m}')"),

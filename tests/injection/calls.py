@@ -22,6 +22,8 @@ BEGIN
 END $$;
 CREATE FUNCTION pay_all(ids text[], messages jsonb[]) RETURNS void LANGUAGE sql AS
     'INSERT INTO effect SELECT unnest(messages)';
+CREATE FUNCTION answer_all(scopes text[], keys text[], requests jsonb[]) RETURNS TABLE (n bigint, response jsonb)
+LANGUAGE sql AS 'SELECT n, pay(r) FROM unnest(requests) WITH ORDINALITY AS u (r, n)';
 INSERT INTO account VALUES (1, 100);
 INSERT INTO idempotency_provider_secret DEFAULT VALUES;
 CREATE ROLE injected_caller;
@@ -49,6 +51,8 @@ MESSAGES_OWN = "P0F01"
 ONCE = {
     "debit_once": ("debit_once(1, 'k', 10)", "debit_once(1, 'k', 11)"),
     "debit_request": ("debit_request(1, 'k', 10)", "debit_request(1, 'k', 11)"),
+    "debit_batch": ("debit_batch('{1,1,1,1,9}', '{k,b,k,c,d}', '{10,1000,10,5,1}')", None),
+    "run_batch": (f"run_batch('{{s,s,t}}', 'o:v1', {BATCH}, 'answer_all(text[], text[], jsonb[])')", None),
     "consume_once": (
         f"consume_once('s', {TOKEN}, 1, 5, '{{\"n\": 1}}')",
         f"consume_once('s', {TOKEN}, 1, 5, '{{\"n\": 2}}')",
@@ -92,7 +96,7 @@ SOONER = "SET idempotency.wait_timeout = 2"
 OTHERS = [
     *(
         Call(f"{name}, waiting{how}", ONCE[name][0], holder=ONCE[name][0], setting=setting)
-        for name in ("debit_once", "accept_message", "run_once", "begin_attempt")
+        for name in ("debit_once", "debit_batch", "accept_message", "run_once", "begin_attempt")
         for how, setting in (("", SOON), (" for a time", SOONER))
     ),
     Call("consume_batch, failures", f"consume_batch('s', {BATCH}, 'pay(jsonb)')", code=MESSAGES_OWN),

@@ -5,7 +5,7 @@
 . tests/harness/session.sh
 . tests/harness/standby.sh
 READ_ONLY_TRANSACTION=25006
-BALANCE=1000 DEBIT=100 CREDIT=5
+BALANCE=1000 DEBIT=100 CREDIT=5 ECHO="'echo(text[], text[], jsonb[])'"
 new_database replicated
 sql >/dev/null <<SQL
 CREATE EXTENSION idempotency;
@@ -13,6 +13,9 @@ INSERT INTO account VALUES (1, $BALANCE);
 SELECT debit_once(1, 'k', $DEBIT), consume_once('s', md5('k')::uuid, 1, $CREDIT);
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 7');
 SELECT accept_message('s', 'k');
+CREATE FUNCTION echo(text[], text[], jsonb[])
+    RETURNS TABLE (ordinality bigint, response jsonb) LANGUAGE sql AS 'SELECT n, r FROM unnest(\$3) WITH ORDINALITY AS u (r, n)';
+SELECT debit_batch('{1}', '{refused}', '{$((BALANCE * 2))}'), run_batch('{s}', 'test:v1', '{item}', '{8}', $ECHO);
 SQL
 
 # The standby starts from a base backup. 'run' still connects to the primary.
@@ -51,9 +54,13 @@ check 'each kind of retry is replayed at REPEATABLE READ' "$response"$'\nt\n7\nf
         -c "SELECT accept_message('s', 'k')" -c "$access_path")"
 
 for setting in 'idempotency.table_access = '{auto,spi} "$repeatable_read"; do
+    check "$setting: the standby replays batches" 'completed refused failed 7 8' "$(on_standby -c "SET $setting" \
+        -c "SELECT verdict FROM debit_batch('{1,1,99}', '{k,refused,k}', '{$DEBIT,$((BALANCE * 2)),1}')" \
+        -c "SELECT response FROM run_batch('{s,s}', 'test:v1', '{k,item}', '{1,8}', $ECHO)" | paste -sd ' ' -)"
     for call in "debit_once(1, 'new', $DEBIT)" "consume_once('s', md5('new')::uuid, 1, $CREDIT)" \
         "accept_message('s', 'new')" "run_sql_once('s', 'test:v1', 'new', '1', 'SELECT 7')" \
-        "reserve_request('s', 'test:v1', 'new', '1')"; do
+        "reserve_request('s', 'test:v1', 'new', '1')" "debit_batch('{1}', '{new}', '{1}')" \
+        "run_batch('{s}', 'test:v1', '{new}', '{1}', $ECHO)"; do
         check "$setting: the standby rejects the first call $call" $READ_ONLY_TRANSACTION \
             "$(sqlstate_of on_standby -c "SET $setting" -c "SELECT $call")"
     done

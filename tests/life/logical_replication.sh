@@ -50,10 +50,16 @@ check_each_kind_of_call() {
 SELECT debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 2, 5, '{"a": 1}');
 SELECT state FROM run_sql_once('s', 'test:v1', 'k', '{"n": 1}', 'SELECT 7');
 SELECT verdict FROM accept_messages('s', '{m,n}', '{1,NULL}');
+CREATE FUNCTION echo(text[], text[], jsonb[])
+    RETURNS TABLE (ordinality bigint, response jsonb) LANGUAGE sql AS 'SELECT n, r FROM unnest($3) WITH ORDINALITY AS u (r, n)';
+SELECT FROM debit_batch('{2,2,2}', '{a,b,refused}', '{1,2,1000000000}');
+-- This batch meets a record only after it has inserted another, which it then rolls back.
+SELECT FROM debit_batch('{2,2}', '{A,b}', '{1,2}');
+SELECT FROM run_batch('{s,s}', 'test:v1', '{a,b}', '{1,2}', 'echo(text[], text[], jsonb[])');
 SQL
     check 'a call on a published table uses direct access' direct \
         "$(run -c "SELECT FROM debit_once(1, 'k2', 1)" -c 'SELECT idempotency_last_table_access()')"
-    check 'debits, messages and a request are replicated' '' "$(differing_rows)"
+    check 'debits, messages, requests and batches are replicated' '' "$(differing_rows)"
 }
 
 check_rollbacks_and_a_large_message() {

@@ -102,6 +102,9 @@ check_failing_allocations() {
         check_match "$mb MB: a batch succeeds or runs out of memory" "^($MAX_BATCH|$OUT_OF_MEMORY)$" \
             "$(within_mb "$mb" "SELECT count(*)
                 FROM accept_messages('s$mb', ARRAY(SELECT generate_series(1, $MAX_BATCH)::text))")"
+        check_match "$mb MB: a batch of debits succeeds or runs out of memory" "^($MAX_BATCH|$OUT_OF_MEMORY)$" \
+            "$(within_mb "$mb" "SELECT count(*) FROM debit_batch(array_fill(1, '{$MAX_BATCH}'),
+                ARRAY(SELECT '$mb ' || generate_series(1, $MAX_BATCH)), array_fill(1, '{$MAX_BATCH}'))")"
         check_match "$mb MB: an oversized batch is rejected or runs out of memory" \
             "^($INVALID_PARAMETER|$OUT_OF_MEMORY)$" \
             "$(within_mb "$mb" "SELECT accept_messages('s', array_fill(NULL::text, '{$OVERSIZED_BATCH}'))")"

@@ -36,6 +36,8 @@ CALLS=(
     "SELECT state FROM run_once('s', 'test:v1', 'KEY', '1', 'pay(jsonb)')"
     "SELECT accept_message('s', 'KEY')"
     "SELECT verdict FROM accept_messages('s', '{KEY}')"
+    "SELECT verdict FROM debit_batch('{1}', '{KEY}', '{100}')"
+    "SELECT verdict FROM run_batch('{s}', 'test:v1', '{KEY}', '{1}', 'pay(jsonb)')"
     "SELECT state FROM reserve_request('s', 'test:v1', 'KEY', '1')"
     "SELECT state FROM abandon_request('s', 'test:v1', 'KEY')"
     "SELECT state FROM abandon_request('1', 'debit:v1', 'KEY')"
@@ -45,9 +47,9 @@ CALLS=(
     "SELECT state FROM begin_attempt('s', 'test:v1', 'KEY', '1')"
     "SELECT rename_subscriber('s', 'KEY')"
 )
-# The results of the first seven calls for the key 'old'. run_once replays the record that run_sql_once stored, because
+# The results of the first nine calls for the key 'old'. run_once replays the record that run_sql_once stored, because
 # the effect is not part of the request.
-RETRY_RESULTS=('{"balance": 900}' completed '' completed completed f duplicate)
+RETRY_RESULTS=('{"balance": 900}' completed '' completed completed f duplicate completed completed)
 WAIT_TIMEOUTS=(0 60s -1)
 if [ -n "${LONG:-}" ]; then WAIT_TIMEOUTS+=(1s); fi
 

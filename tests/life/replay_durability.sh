@@ -118,6 +118,8 @@ CALLS=(
     "SELECT run_once('s', 'test:v1', 'k', '1', 'effect(jsonb)')"
     "SELECT run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 1')"
     "SELECT reserve_request('s', 'test:v1', 'k', '1')"
+    "SELECT debit_batch('{1}', '{k}', '{$DEBIT_AMOUNT}')"
+    "SELECT run_batch('{s}', 'test:v1', '{k}', '{1}', 'effect(jsonb)')"
     "SELECT accept_message('s', 'k', '1')"
     "SELECT accept_messages('s', '{k,new}', '{1,NULL}')"
     "SELECT consume_batch('s', '{k}', '{1}', 'effect(jsonb)')"

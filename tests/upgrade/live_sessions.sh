@@ -60,6 +60,10 @@ update_and_sync live
 check 'the update succeeds under load' "$CURRENT" "$(version_in live)"
 check_session 'the old session works after the extension update' replayed=t
 check_messages 'after the update'
+sql -c "SELECT FROM debit_batch('{101}', '{declined}', '{2000000}')"
+in_session "SELECT call('SELECT debit_once(101, ''declined'', 2000000)')" >/dev/null
+check "the old session does not take a batch's refusal for a success" 1 \
+    "$(sql -c "WITH rejected AS (DELETE FROM failed WHERE code IN ('22023', 'P0001') RETURNING 1) SELECT count(*) FROM rejected")"
 check_match 'a new session rejects a statement that could lose a message' 'could lose a message' \
     "$(fails sql -c "EXPLAIN SELECT FROM failed WHERE accept_message('live', code) OFFSET 1" 2>&1 | matching ERROR)"
 wait_for_100_calls
@@ -70,7 +74,8 @@ check 'no call of the load has failed' '' "$(sql -c 'SELECT code, message, count
 check 'no session of the load has failed' '' "$(matching -m 5 -E 'ERROR|FATAL|aborted' "$WORK/load")"
 # One statement, because a backend of the load may still commit.
 check 'each recorded debit was charged once' 8000000 "$(sql -c 'SELECT sum(balance)
-    + 3 * (SELECT count(*) FROM request_result WHERE account_id > 100) FROM account WHERE account_id > 100')"
+    + 3 * (SELECT count(*) FROM request_result WHERE account_id > 100 AND request_key <> '"'declined'"')
+    FROM account WHERE account_id > 100')"
 
 # The records that the release's library wrote are checked in the database that the load has not changed.
 update_and_sync idle

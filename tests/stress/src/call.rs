@@ -68,10 +68,12 @@ pub struct Identity {
 pub enum Function {
     DebitOnce,
     DebitRequest,
+    DebitBatch,
     ConsumeOnce,
     RunOnce,
     RunOnceBounded,
     RunSqlOnce,
+    RunBatch,
     Reserve,
     ReserveBounded,
     AcceptMessage,
@@ -84,12 +86,13 @@ pub enum Function {
 impl Function {
     fn of(kind: Kind) -> &'static [Function] {
         match kind {
-            Kind::Debit => &[Self::DebitOnce, Self::DebitRequest],
+            Kind::Debit => &[Self::DebitOnce, Self::DebitRequest, Self::DebitBatch],
             Kind::Credit => &[Self::ConsumeOnce],
             Kind::Deposit => &[
                 Self::RunOnce,
                 Self::RunOnceBounded,
                 Self::RunSqlOnce,
+                Self::RunBatch,
                 Self::Reserve,
                 Self::ReserveBounded,
             ],
@@ -152,6 +155,8 @@ impl Call {
         match self.function {
             Function::DebitOnce => "SELECT NULL, debit_once($1::bigint, $2, $3::bigint)::text".to_owned(),
             Function::DebitRequest => format!("{select} debit_request($1::bigint, $2, $3::bigint)"),
+            Function::DebitBatch => format!("{select} debit_in_batch($1::bigint, $2, $3::bigint)"),
+            Function::RunBatch => format!("{select} deposit_in_batch($1, $2, {movement})"),
             Function::ConsumeOnce => {
                 "SELECT (consume_once($1, $2::uuid, $4::bigint, $3::bigint, to_jsonb($3::bigint)) IS NULL)::text, NULL".to_owned()
             }
@@ -179,7 +184,7 @@ impl Call {
         ];
         let needed = match self.function {
             Function::Find | Function::Abandon => 2,
-            Function::DebitOnce | Function::DebitRequest => 3,
+            Function::DebitOnce | Function::DebitRequest | Function::DebitBatch => 3,
             _ => 4,
         };
         all.into_iter().take(needed).map(Some).collect()

@@ -55,6 +55,7 @@ BEGIN
         WHEN 'duplicate' THEN RETURN false;
         WHEN 'mismatch' THEN RAISE 'mismatch' USING ERRCODE = '22023', CONSTRAINT = 'idempotency_request_mismatch';
         WHEN 'abandoned' THEN RAISE 'abandoned' USING ERRCODE = '22023', CONSTRAINT = 'idempotency_abandoned';
+        WHEN 'gone' THEN RAISE 'gone' USING ERRCODE = '22023', CONSTRAINT = 'idempotency_gone';
         WHEN 'failed' THEN RAISE '%', is_accepted.message USING ERRCODE = is_accepted.sqlstate;
     END CASE;
 END $$;
@@ -66,6 +67,34 @@ BEGIN
     END IF;
     PERFORM pay_in('Delivery', subscriber, id, message);
     RETURN true;
+END $$;
+
+-- A batch of one item and its repetition. A refusal is raised, which frees the key as debit_once() does.
+CREATE FUNCTION debit_in_batch(id bigint, key text, amount bigint, OUT replayed boolean, OUT response jsonb)
+LANGUAGE plpgsql AS $$
+DECLARE
+    verdict text;
+BEGIN
+    SELECT min(b.verdict), bool_and(b.replayed), (array_agg(b.response))[2] INTO verdict, replayed, response
+      FROM debit_batch(ARRAY[id, id], ARRAY[key, key], ARRAY[amount, amount]) AS b;
+    IF verdict = 'refused' THEN
+        RAISE 'insufficient balance' USING CONSTRAINT = 'idempotency_insufficient_balance';
+    END IF;
+    PERFORM is_accepted(verdict) WHERE verdict <> 'completed';
+END $$;
+
+CREATE FUNCTION deposit_all(scopes text[], keys text[], requests jsonb[]) RETURNS TABLE (n bigint, response jsonb)
+LANGUAGE sql AS $$SELECT n, pay_in('Deposit', s, k, r) FROM unnest(scopes, keys, requests) WITH ORDINALITY AS u (s, k, r, n)$$;
+
+CREATE FUNCTION deposit_in_batch(scope text, key text, request jsonb, OUT replayed boolean, OUT response jsonb)
+LANGUAGE plpgsql AS $$
+DECLARE
+    verdict text;
+BEGIN
+    SELECT min(b.verdict), bool_and(b.replayed), (array_agg(b.response))[2] INTO verdict, replayed, response
+      FROM run_batch(ARRAY[scope, scope], 'deposit:v1', ARRAY[key, key], ARRAY[request, request],
+                     'deposit_all(text[], text[], jsonb[])') AS b;
+    PERFORM is_accepted(verdict) WHERE verdict NOT IN ('completed', 'refused');
 END $$;
 
 -- For a trigger that comes and goes.

@@ -6,6 +6,7 @@
 
 mod attempts;
 mod bad_input;
+mod batches;
 mod call;
 mod consumers;
 mod counts;
@@ -100,6 +101,8 @@ enum Mode {
     SameKey,
     /// 50 sessions with distinct keys try to overdraw one account.
     Spend,
+    /// Overlapping batches and single calls use the same keys and accounts.
+    Batches,
     /// Consumers are terminated while a broker redelivers messages.
     Consumers,
     /// Random sequences of calls on attempts, checked against a model.
@@ -139,6 +142,7 @@ async fn run() -> Result<()> {
         None => vec![
             Mode::SameKey,
             Mode::Spend,
+            Mode::Batches,
             Mode::Consumers,
             Mode::Attempts,
             Mode::Recovery,
@@ -173,6 +177,7 @@ async fn run() -> Result<()> {
                 Mode::Mixed => mixed::run(&target, seed, options.clients, length).await,
                 Mode::SameKey => same_key::run(&target, options.rounds).await,
                 Mode::Spend => spend::run(&target, seed).await,
+                Mode::Batches => batches::run(&target, seed).await,
                 Mode::Consumers => consumers::run(&target, seed).await,
                 Mode::Attempts => attempts::run(&target, seed, options.sequences).await,
                 Mode::Recovery => attempts::recovery::run(&target).await,
