@@ -10,7 +10,7 @@ use crate::once::{arguments, permission, visibility};
 use crate::pg::call::FunctionCall;
 use crate::pg::jsonb;
 use crate::pg::memory::allocator;
-use crate::record::{self, REFUSED_DEBIT, RecordState};
+use crate::record::{self, REFUSED_DEBIT, RecordResult, RecordState};
 use crate::store::Store;
 use crate::value::{List, Text};
 use pgrx::pg_sys::Datum;
@@ -114,7 +114,8 @@ fn debit_accounts_first<'a>(
         }))
 }
 
-/// Takes the steps of `debit_once`, in its order: reserves the new keys, updates the accounts, and stores the results.
+/// Takes the steps of `debit_once`, in its order: reserves the new keys with their predicted results, updates the
+/// accounts, and corrects the results.
 fn debit_keys_first<'a>(
     store: &Store<'a>,
     keys: &mut [Key<'a>],
@@ -122,13 +123,13 @@ fn debit_keys_first<'a>(
 ) -> Result<()> {
     let mut new = allocator::collect(keys.iter_mut().filter(|key| key.is_new()));
     for keys in new.chunk_by_mut(|a, b| account_of(a) == account_of(b)) {
-        let has_account = store.balance(account_of(keys[0]))?.is_some();
+        let Some(balance) = store.balance(account_of(keys[0]))? else {
+            keys.iter_mut().for_each(|key| set_no_account(key));
+            continue;
+        };
+        decide(store, keys, amounts, balance);
         for key in keys {
-            if has_account {
-                batch::reserve_key(store, key)?;
-            } else {
-                set_no_account(key);
-            }
+            batch::reserve_key(store, key, success_of(key))?;
         }
     }
     batch::perform_reserved(keys, |reserved| {
@@ -151,18 +152,27 @@ fn debit_account<'a>(
             Some(_) => Error::BalanceUnchanged,
         });
     };
+    let predicted = allocator::collect(keys.iter().map(|key| success_of(key)));
     let total = balance - decide(store, keys, amounts, balance);
     if total > 0 {
         update_balance(store, table, account_id, total, Direction::Debit)?;
     }
-    for key in keys {
+    for (key, predicted) in keys.iter().zip(predicted) {
         let identity = key.first.call.identity;
-        match key.status {
-            Status::Performed { ref stored, .. } if stored.state == RecordState::Completed => {
-                store.finish(identity, stored)?;
-            }
-            _ => store.refuse_debit(identity)?,
+        match success_of(key) {
+            Some(stored) if Some(stored) == predicted => {}
+            Some(stored) => store.finish(identity, &stored)?,
+            None => store.refuse_debit(identity)?,
         }
     }
     Ok(())
+}
+
+/// The result that has been predicted or decided for a key, unless that is a refusal.
+fn success_of<'a>(key: &Key<'a>) -> Option<RecordResult<'a>> {
+    match key.status {
+        Status::Reserved(predicted) => predicted,
+        Status::Performed { stored, .. } if stored.state == RecordState::Completed => Some(stored),
+        _ => None,
+    }
 }

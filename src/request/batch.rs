@@ -93,7 +93,7 @@ fn run_batch<'a>(
     }))?;
     let reserve_all = |new: &mut [&mut Key<'a>]| {
         store.insert_all(new.iter_mut().map(|key| {
-            key.status = Status::Reserved;
+            key.status = Status::Reserved(None);
             let request = key.stored_request(&store);
             (key.first.call.identity, request, RecordResult::PENDING)
         }))
@@ -101,7 +101,7 @@ fn run_batch<'a>(
     batch::try_together(&store, &mut keys, deadline, |_| Ok(true), reserve_all)?;
     for key in &mut keys {
         if key.is_new() {
-            batch::reserve_key(&store, key)?;
+            batch::reserve_key(&store, key, None)?;
         } else if matches!(key.status, Status::Absent) {
             // A missing contract is no fault of the item, so it fails the call.
             first_call::require_defined(&contract, operation)?;

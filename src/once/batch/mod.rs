@@ -40,8 +40,8 @@ pub enum Status<'a> {
     /// The key's account does not exist, or row security hides it.
     NoAccount,
     Found(Record<'a>),
-    /// This call has inserted a pending record.
-    Reserved,
+    /// This call has inserted a record, which is pending or has this predicted result.
+    Reserved(Option<RecordResult<'a>>),
     Performed {
         stored: RecordResult<'a>,
         /// The whole response, of which the contract may store less.
@@ -56,7 +56,7 @@ impl<'a> Key<'a> {
     }
 
     pub fn is_reserved(&self) -> bool {
-        matches!(self.status, Status::Reserved)
+        matches!(self.status, Status::Reserved(_))
     }
 
     /// The request that a new record of this key stores.

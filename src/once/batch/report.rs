@@ -55,7 +55,7 @@ pub fn report<'a>(
     for key in keys {
         let items = iter::once(&key.first).chain(&key.repeats);
         match key.status {
-            Status::Absent | Status::Reserved => {}
+            Status::Absent | Status::Reserved(_) => {}
             Status::NoAccount => items.for_each(|item| verdicts[item.index] = NO_ACCOUNT),
             Status::Found(ref record) => replay(call, record, items, now, &mut verdicts)?,
             Status::Performed { stored, response } => {

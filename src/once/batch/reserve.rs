@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::once::batch::{Key, Status};
 use crate::once::{Reservation, reserve};
 use crate::pg::memory::allocator;
+use crate::record::RecordResult;
 use crate::store::{Deadline, Store};
 
 /// How often a batch tries to write its new keys together. A session that calls with the same keys, one after the
@@ -79,12 +80,17 @@ fn look_up<'a>(store: &Store<'a>, keys: &mut [Key<'a>]) -> Result<bool> {
     Ok(has_found)
 }
 
-/// Inserts a pending record for a new key, or finds the record of the transaction that was first. Fails like
-/// [`reserve`]. The caller must lock a reserved key's account later, in place of the foreign key's check.
-pub fn reserve_key<'a>(store: &Store<'a>, key: &mut Key<'a>) -> Result<()> {
+/// Inserts the record of a new key, which is pending unless `predicted`, or finds the record of the transaction that
+/// was first. Fails like [`reserve`]. The caller must lock a reserved key's account later, in place of the foreign
+/// key's check.
+pub fn reserve_key<'a>(
+    store: &Store<'a>,
+    key: &mut Key<'a>,
+    predicted: Option<RecordResult<'a>>,
+) -> Result<()> {
     let call = &key.first.call;
-    key.status = match reserve(store, call, || Ok(None), call.account_id)? {
-        Reservation::Acquired { .. } => Status::Reserved,
+    key.status = match reserve(store, call, || Ok(predicted), call.account_id)? {
+        Reservation::Acquired { .. } => Status::Reserved(predicted),
         Reservation::Found(record) => Status::Found(record),
     };
     Ok(())

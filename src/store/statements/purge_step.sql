@@ -19,7 +19,9 @@ WITH contracts AS MATERIALIZED (
 ), terms AS MATERIALIZED (
     -- Retention counts from the commit. A record stored at or after cutoff may have committed too late to have expired,
     -- and one stored at or after tombstone_cutoff too late to need no tombstone.
-    SELECT c.*, {cutoff} AS cutoff, {tombstone_cutoff} AS tombstone_cutoff FROM contracts AS c
+    SELECT c.*, {cutoff} AS cutoff,
+           CASE WHEN c.forgotten_before IS NOT NULL THEN {tombstone_cutoff} END AS tombstone_cutoff
+      FROM contracts AS c
 ), lookup AS MATERIALIZED (
     -- The terms as arrays, for a table with many operations. positions maps an operation to its subscript by binary
     -- search. NULL is stored as infinity, because subscripting takes constant time only in an array without NULLs.
