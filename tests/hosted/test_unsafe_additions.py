@@ -10,7 +10,8 @@ CONTENTS = """
     INSERT INTO account VALUES (1, 100), (2, 100);
     SELECT debit_once(2, 'old', 1), consume_once('s', md5('old')::uuid, 2, 1), grant_idempotency('app', 'use', '{*}');
     CREATE FUNCTION public.audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
-    CREATE FUNCTION public.answer(text[], text[], jsonb[]) RETURNS TABLE (n int8, r jsonb) LANGUAGE sql AS 'SELECT 1, $3[1]';
+    CREATE FUNCTION public.answer(text[], text[], jsonb[]) RETURNS TABLE (n int8, r jsonb)
+    LANGUAGE sql AS 'SELECT 1, $3[1]';
     CREATE TABLE public.other ();
     GRANT SELECT ON public.other TO app"""
 ENABLE = "ALTER TABLE account ENABLE ROW LEVEL SECURITY;"

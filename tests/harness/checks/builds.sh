@@ -116,10 +116,9 @@ check 'all those builds have shared their bindings' 1 "$(generations)"
     check "'make env' names those bindings" "$(echo "$TARGET"/pgrx/bindings-18-*)" "$PGRX_TARGET_INFO_PATH_PG18"
     "$ROOT/scripts/install.sh" package >/dev/null
     check "'make' uses them too, with the pg_config that 'make env' puts on the PATH" 1 "$(generations)"
-    ROOT=$WORK/second
-    mkdir "$ROOT"
-    cp -r "$WORK"/tree/{scripts,Cargo.toml} "$ROOT"
-    use_bindings "$(command -v pg_config)"
+    mkdir "$WORK/second"
+    cp -r "$WORK"/tree/{scripts,Cargo.toml} "$WORK/second"
+    ROOT=$WORK/second use_bindings "$(command -v pg_config)"
     check 'a second tree keeps the server, instead of calling that pg_config from itself' "$WORK/bin/pg_config" "$SERVER_PG_CONFIG"
 )
 echo '#define BLCKSZ 32768' >"$WORK/pg_config.h"
