@@ -83,7 +83,7 @@ requests() { items "run_batch('{$1}', 'batch:v1', '{item,item,item}', '{1,1,1}',
 check 'a batch runs its effect' 'completed, completed, completed again' "$(requests t1,t2,t1)"
 check 'a worker replays its items, and runs a new one' 'completed again, completed, completed again' "$(via_worker requests t2,t3,t1)"
 check 'the effect has run once for each key' 3 "$(count "payment WHERE key = 'item'")"
-setup -c "DELETE FROM payment WHERE key = 'item'"
+setup -c "DELETE FROM payment WHERE key = 'item'" -c "DELETE FROM idempotency_record WHERE operation = 'batch:v1'"
 
 # Messages that credit an account.
 id="'0f9d1a52-6c1e-4b7a-9e0d-3a5b8c7d6e4f'"
