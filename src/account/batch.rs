@@ -123,11 +123,14 @@ fn debit_keys_first<'a>(
 ) -> Result<()> {
     let mut new = allocator::collect(keys.iter_mut().filter(|key| key.is_new()));
     for keys in new.chunk_by_mut(|a, b| account_of(a) == account_of(b)) {
-        let Some(balance) = store.balance(account_of(keys[0]))? else {
+        let account_id = account_of(keys[0]);
+        if store.balance(account_id)?.is_none() {
             keys.iter_mut().for_each(|key| set_no_account(key));
             continue;
-        };
-        decide(store, keys, amounts, balance);
+        }
+        if let Some(balance) = store.predict_balance(account_id, 0, Direction::Debit)? {
+            decide(store, keys, amounts, balance);
+        }
         for key in keys {
             batch::reserve_key(store, key, success_of(key))?;
         }
