@@ -45,13 +45,7 @@ DECLARE
     caller_timeout CONSTANT text := current_setting('lock_timeout');
     command text;
     commands text[] := ARRAY[
-        $command$LOCK TABLE ONLY @extschema@.idempotency_grant IN SHARE ROW EXCLUSIVE MODE$command$,
-        $command$ALTER VIEW @extschema@.idempotency_keys RESET (check_option)$command$,
-        $command$LOCK TABLE ONLY @extschema@.idempotency_record IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.request_result IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.processed_message IN ACCESS SHARE MODE$command$,
-        $command$LOCK TABLE ONLY @extschema@.accepted_message IN ACCESS SHARE MODE$command$
+        $command$LOCK TABLE ONLY @extschema@.operation_contract IN ACCESS SHARE MODE$command$
     ];
 BEGIN
     FOR try IN 1..100 LOOP
@@ -86,23 +80,12 @@ DECLARE
     problem text;
 BEGIN
     FOR relation, is_altered, columns IN VALUES
-        ('@extschema@.idempotency_record', false, '{{scope,text}, {operation,text}, {request_key,text}, {state,text},
-            {request,jsonb}, {response,jsonb}, {http_status,int4}, {sqlstate,text}, {message,text}, {detail,text},
-            {hint,text}, {comparison,jsonb}, {created_at,timestamptz}, {completed_at,timestamptz}, {attempt,int4},
-            {token,uuid}, {lease_until,timestamptz}, {recovery_point,text}, {recovery_data,jsonb},
-            {provider_key,text}}'),
         ('@extschema@.operation_contract', false, '{{operation,text}, {retention,interval},
             {tombstone_retention,interval}, {retry_window,interval}, {save_refusals,bool}, {refusal_sqlstates,text[]},
             {transient_statuses,int4[]}, {key_required,bool}, {max_key_bytes,int4}, {max_request_bytes,int4},
             {max_response_bytes,int4}, {lease,interval}, {repeatable,bool}, {ignored_paths,text[]},
             {default_values,jsonb}, {keep_request,text}, {redacted_request_paths,text[]}, {keep_response,text},
-            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}'),
-        ('@extschema@.request_result', false, '{{account_id,int8}, {operation,text}, {request_key,text},
-            {request,jsonb}, {response,jsonb}, {created_at,timestamptz}}'),
-        ('@extschema@.processed_message', false, '{{subscriber,text}, {message_id,uuid}, {account_id,int8},
-            {amount,int8}, {message,jsonb}, {processed_at,timestamptz}}'),
-        ('@extschema@.accepted_message', false, '{{subscriber,text}, {message_id,text}, {message,jsonb},
-            {comparison,jsonb}, {accepted_at,timestamptz}}')
+            {redacted_response_paths,text[]}, {repeatable_for,interval}, {wait_timeout,interval}, {reconcile,bool}}')
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
         IF is_altered AND pg_get_partkeydef(relation::regclass) IS NOT NULL THEN
@@ -375,72 +358,6 @@ BEGIN ATOMIC
      CROSS JOIN LATERAL unnest(l.levels) AS a (access);
 END;
 
-CREATE OR REPLACE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
-    SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
-           -- A finished record expires after its operation's retention. A retention of 9.2e12 seconds, about 290,000
-           -- years, or more could exceed the range of timestamptz, so it gives NULL, like no retention.
-           CASE WHEN k.state = ANY (ARRAY['completed', 'refused'])
-                     AND date_part('epoch', c.retention) > 0 AND date_part('epoch', c.retention) < 9.2e12::float8
-                THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention))
-           END AS expires_at,
-           k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point,
-           CASE WHEN s.supports THEN k.request END AS request,
-           CASE WHEN s.supports THEN k.response END AS response,
-           CASE WHEN s.supports THEN k.message END AS message,
-           CASE WHEN s.supports THEN k.detail END AS detail,
-           CASE WHEN s.supports THEN k.hint END AS hint,
-           CASE WHEN o.operates THEN k.token END AS token,
-           CASE WHEN s.supports THEN k.recovery_data END AS recovery_data,
-           CASE WHEN s.supports THEN k.provider_key END AS provider_key
-      FROM (SELECT r.scope, r.operation, r.request_key, r.state, r.created_at, r.completed_at, r.http_status,
-                   r.sqlstate, r.attempt, r.lease_until, r.recovery_point, r.request, r.response, r.message, r.detail,
-                   r.hint, r.token, r.recovery_data, r.provider_key
-              FROM @extschema@.idempotency_record AS r
-            UNION ALL
-            -- Debits, whose scope is the account. If row security hides an account from the user, they are hidden too.
-            SELECT r.account_id::text COLLATE "C", 'debit:v1'::text COLLATE "C", r.request_key,
-                   s.state COLLATE "C", r.created_at,
-                   CASE WHEN s.state <> 'pending' THEN r.created_at END,
-                   CASE s.state WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
-                   CASE WHEN s.state = 'refused' THEN 'P0001' END COLLATE "C",
-                   NULL, NULL, NULL,
-                   CASE WHEN s.state = ANY (ARRAY['pending', 'completed']) THEN r.request
-                        WHEN s.state = 'refused' THEN r.response END,
-                   CASE WHEN s.state = 'completed' THEN r.response END,
-                   CASE WHEN s.state = 'refused' THEN 'insufficient balance' END COLLATE "C",
-                   NULL, NULL, NULL, NULL, NULL
-              FROM @extschema@.request_result AS r
-             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_debit_state(r.request, r.response)) AS s (state)
-             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
-                OR @extschema@.idempotency_sees_account(r.account_id)
-            UNION ALL
-            -- Credits, whose scope is the subscriber. Row security on the account applies here too.
-            SELECT r.subscriber, 'consume:v1'::text COLLATE "C", r.message_id::text COLLATE "C",
-                   @extschema@.idempotency_credit_state(r.amount) COLLATE "C", r.processed_at, r.processed_at,
-                   NULL, NULL, NULL, NULL, NULL,
-                   jsonb_build_object('account_id', r.account_id, 'amount', r.amount, 'message', r.message),
-                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-              FROM @extschema@.processed_message AS r
-             WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
-                OR @extschema@.idempotency_sees_account(r.account_id)
-            UNION ALL
-            -- Accepted messages.
-            SELECT r.subscriber, 'accept:v1'::text COLLATE "C", r.message_id,
-                   s.state COLLATE "C", r.accepted_at, r.accepted_at,
-                   NULL, NULL, NULL, NULL, NULL,
-                   CASE WHEN s.state = 'completed' THEN r.message END,
-                   NULL, NULL, NULL, NULL, NULL, NULL, NULL
-              FROM @extschema@.accepted_message AS r
-             CROSS JOIN LATERAL (SELECT @extschema@.idempotency_acceptance_state(r.message, r.comparison)) AS s (state)
-           ) AS k
-      LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
-                                OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
-                                OR @extschema@.idempotency_has_access('support'::text, k.scope)) AS s (supports)
-     WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
-        OR @extschema@.idempotency_has_access('read'::text, k.scope);
-
 COMMENT ON FUNCTION @extschema@.idempotency_counters() IS
     'Internal: returns no rows; exists because dumps grant privileges on it';
 
@@ -563,71 +480,6 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION @extschema@.idempotency_keys_queries(
-    schema regnamespace,
-    may_read text,
-    may_support text,
-    may_operate text,
-    shows_accounts bool
-) RETURNS SETOF text
-LANGUAGE sql STABLE PARALLEL UNSAFE ROWS 4
-SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-    WITH layout (table_name, is_shown, columns) AS (
-        VALUES ('idempotency_record', true,
-                'scope, operation, request_key, state, created_at, completed_at, http_status, request, response'),
-               ('request_result', shows_accounts,
-                $$account_id::text, 'debit:v1', request_key, {state}, created_at,
-                  CASE WHEN {state} <> 'pending' THEN created_at END,
-                  CASE {state} WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
-                  CASE WHEN {state} IN ('pending', 'completed') THEN request WHEN {state} = 'refused' THEN response END,
-                  CASE WHEN {state} = 'completed' THEN response END$$),
-               ('processed_message', shows_accounts,
-                $$subscriber, 'consume:v1', message_id::text, {state}, processed_at, processed_at, NULL::int4,
-                  jsonb_build_object('account_id', account_id, 'amount', amount, 'message', message), NULL::jsonb$$),
-               ('accepted_message', true,
-                $$subscriber, 'accept:v1', message_id, {state}, accepted_at, accepted_at, NULL::int4,
-                  CASE WHEN {state} = 'completed' THEN message END, NULL::jsonb$$)
-    ), part AS (
-        SELECT format('SELECT %s, %s FROM %s.%I AS r', common_columns, other_columns, schema, t.table_name) AS records,
-               format($$CASE WHEN %1$s THEN k.request END,
-                        CASE WHEN %1$s THEN k.response END,
-                        CASE WHEN %1$s THEN k.message END,
-                        CASE WHEN %1$s THEN k.detail END,
-                        CASE WHEN %1$s THEN k.hint END,
-                        CASE WHEN %2$s THEN k.token END,
-                        CASE WHEN %1$s THEN k.recovery_data END,
-                        CASE WHEN %1$s THEN k.provider_key END$$, may_support, may_operate) AS masked_columns
-          FROM @extschema@.idempotency_record_tables() AS t
-          JOIN layout AS l ON l.table_name = t.table_name
-         CROSS JOIN replace(t.state, '{schema}', schema::text) AS record_state
-         CROSS JOIN replace(l.columns, '{state}', record_state) AS common_columns
-         CROSS JOIN LATERAL (
-               SELECT CASE t.table_name WHEN 'idempotency_record'
-                      THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
-                           'recovery_data, provider_key'
-                      WHEN 'request_result'
-                      THEN format($$CASE WHEN %1$s = 'refused' THEN 'P0001' END, NULL::int4, NULL::timestamptz, NULL,
-                                    CASE WHEN %1$s = 'refused' THEN 'insufficient balance' END, NULL, NULL, NULL::uuid,
-                                    NULL::jsonb, NULL$$, record_state)
-                      ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
-                      END) AS o (other_columns)
-         WHERE l.is_shown
-    )
-    SELECT format($$
-               SELECT k.scope, k.operation, k.request_key, k.state, k.created_at, k.completed_at,
-                      CASE WHEN k.state IN ('completed', 'refused') AND date_part('epoch', c.retention) < 9.2e12
-                           THEN k.completed_at + make_interval(secs => date_part('epoch', c.retention)) END,
-                      k.http_status, k.sqlstate, k.attempt, k.lease_until, k.recovery_point, %s
-                 FROM (%s) AS k (scope, operation, request_key, state, created_at, completed_at, http_status, request,
-                                 response, sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token,
-                                 recovery_data, provider_key)
-                 LEFT JOIN %s.operation_contract AS c ON c.operation = k.operation
-                WHERE %s
-               $$, p.masked_columns, p.records, schema, may_read)
-      FROM part AS p;
-END;
-
 
 -- Covers: PROCEDURE purge_idempotency(int4, int8, interval)
 CREATE OR REPLACE PROCEDURE @extschema@.purge_idempotency(
@@ -639,10 +491,6 @@ LANGUAGE c
 AS 'MODULE_PATHNAME', 'idempotency_purge_0_1';
 
 SELECT @extschema@.idempotency_execute(current_setting('idempotency_update.support')::text[]);
-
--- On a Citus cluster, replaced views must read the shards as the table owner again.
-SELECT @extschema@.idempotency_distribute_views()
- WHERE @extschema@.idempotency_is_distributed('@extschema@.idempotency_grant_change'::regclass);
 
 -- The owner may have altered or replaced a released table, so missing objects are skipped.
 DO $do$

@@ -72,8 +72,8 @@ check 'a worker debits a batch' 'completed, completed again, refused' \
     "$(via_worker items "debit_batch('{33,32,34}', '{b,a,b}', '{10,2,1000}')")"
 check 'the batches have debited each item once' 3980 "$(call 'sum(balance) FROM account WHERE account_id BETWEEN 31 AND 34')"
 check "a single call raises the batch's refusal" P0001 "$(sqlstate_of call "debit_once(31, 'big', 1000)")"
-check 'the view shows that refusal' 'refused 422 P0001 {"amount": 1000}' "$(PGUSER=keeper call \
-    "concat_ws(' ', state, http_status, sqlstate, request) FROM idempotency_keys WHERE scope = '31' AND request_key = 'big'")"
+check 'the view shows that refusal' refused "$(PGUSER=keeper call \
+    "state FROM idempotency_keys WHERE scope = '31' AND request_key = 'big'")"
 setup <<'SQL'
 CREATE FUNCTION pay_all(scopes text[], keys text[], requests jsonb[]) RETURNS TABLE (n bigint, response jsonb) LANGUAGE sql AS $$
     SELECT n, pay(jsonb_build_object('tenant', s, 'key', k)) FROM unnest(scopes, keys) WITH ORDINALITY AS u (s, k, n)

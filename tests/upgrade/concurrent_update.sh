@@ -14,7 +14,6 @@ sleep_until() {
 OTHER_SESSION_WAITS='EXISTS (SELECT FROM pg_locks WHERE NOT granted)'
 IS_UPDATED="(SELECT extversion = '$CURRENT' FROM pg_extension WHERE extname = 'idempotency')"
 DEBIT="SELECT debit_once(1, 'open', 1)"
-is_one_step() { [ -f "sql/idempotency--$(version_in earlier)--$CURRENT.sql" ]; }
 
 # update_during_transaction ROLE FIRST_STATEMENT CONDITION LAST_STATEMENT: a transaction runs its first statement, and
 # the update starts. When the condition holds, the transaction runs its last statement and commits. Both must succeed.
@@ -32,19 +31,10 @@ update_during_transaction app "$DEBIT" "$OTHER_SESSION_WAITS OR $IS_UPDATED" 'SE
 check 'a call that began before the update is stored' completed \
     "$(sql -c "SELECT state FROM find_request('1', 'debit:v1', 'open')")"
 
-# A transaction reads a view, and then locks a table exclusively by renaming a subscriber. In an update across several
-# versions, an earlier script has locked that table when a later one waits for the view, so there it renames nothing.
+# A transaction reads a view, and then locks a table exclusively by renaming a subscriber.
 copy_database earlier reading
-last_statement=$DEBIT
-if is_one_step; then last_statement="SELECT rename_subscriber('a', 'b')"; fi
-update_during_transaction postgres 'SELECT count(*) FROM idempotency_keys' "$OTHER_SESSION_WAITS OR $IS_UPDATED" "$last_statement"
-
-# A transaction has changed the privileges of objects that the update replaces. Only the latest script waits for that.
-if is_one_step; then
-    copy_database earlier granting
-    update_during_transaction postgres "CREATE ROLE late; SELECT grant_idempotency('late', 'operate', '{*}')" \
-        "$OTHER_SESSION_WAITS OR $IS_UPDATED" "SELECT revoke_idempotency('late'); DROP ROLE late"
-fi
+update_during_transaction postgres 'SELECT count(*) FROM idempotency_keys' \
+    "$OTHER_SESSION_WAITS OR $IS_UPDATED" "SELECT rename_subscriber('a', 'b')"
 
 copy_database earlier attempting
 update_during_transaction postgres "$DEBIT" "$OTHER_SESSION_WAITS OR $IS_UPDATED" \

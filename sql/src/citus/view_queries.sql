@@ -77,8 +77,8 @@ COMMENT ON FUNCTION @extschema@.idempotency_prepared_query(regnamespace) IS
 --
 -- 1. layout maps the table's columns to those that all records have. {state} stands for the state of a record.
 -- 2. part builds a subquery with those columns and the ones that only idempotency_record has, which are NULL for the
---    other tables, except for a refused debit. The alias k in the last step names them all, in order. part also
---    builds the columns that are NULL unless the user has access support or operate.
+--    other tables. The alias k in the last step names them all, in order. part also builds the columns that are NULL
+--    unless the user has access support or operate.
 -- 3. The last step adds the time of expiry and the scope filter. As in the view, a retention above 9.2e12 seconds
 --    (about 290,000 years) gives no time, because that could exceed the range of timestamptz. Unlike the view, the
 --    query gives a time for a retention that is negative in seconds, which configure_operation() rejects.
@@ -98,8 +98,8 @@ BEGIN ATOMIC
                ('request_result', shows_accounts,
                 $$account_id::text, 'debit:v1', request_key, {state}, created_at,
                   CASE WHEN {state} <> 'pending' THEN created_at END,
-                  CASE {state} WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
-                  CASE WHEN {state} IN ('pending', 'completed') THEN request WHEN {state} = 'refused' THEN response END,
+                  CASE WHEN {state} = 'completed' THEN 200 END,
+                  CASE WHEN {state} IN ('pending', 'completed') THEN request END,
                   CASE WHEN {state} = 'completed' THEN response END$$),
                ('processed_message', shows_accounts,
                 $$subscriber, 'consume:v1', message_id::text, {state}, processed_at, processed_at, NULL::int4,
@@ -125,10 +125,6 @@ BEGIN ATOMIC
                SELECT CASE t.table_name WHEN 'idempotency_record'
                       THEN 'sqlstate, attempt, lease_until, recovery_point, message, detail, hint, token, '
                            'recovery_data, provider_key'
-                      WHEN 'request_result'
-                      THEN format($$CASE WHEN %1$s = 'refused' THEN 'P0001' END, NULL::int4, NULL::timestamptz, NULL,
-                                    CASE WHEN %1$s = 'refused' THEN 'insufficient balance' END, NULL, NULL, NULL::uuid,
-                                    NULL::jsonb, NULL$$, record_state)
                       ELSE 'NULL, NULL::int4, NULL::timestamptz, NULL, NULL, NULL, NULL, NULL::uuid, NULL::jsonb, NULL'
                       END) AS o (other_columns)
          WHERE l.is_shown

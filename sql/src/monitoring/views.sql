@@ -59,14 +59,11 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
             SELECT r.account_id::text COLLATE "C", 'debit:v1'::text COLLATE "C", r.request_key,
                    s.state COLLATE "C", r.created_at,
                    CASE WHEN s.state <> 'pending' THEN r.created_at END,
-                   CASE s.state WHEN 'completed' THEN 200 WHEN 'refused' THEN 422 END,
-                   CASE WHEN s.state = 'refused' THEN 'P0001' END COLLATE "C",
+                   CASE WHEN s.state = 'completed' THEN 200 END, NULL,
                    NULL, NULL, NULL,
-                   CASE WHEN s.state = ANY (ARRAY['pending', 'completed']) THEN r.request
-                        WHEN s.state = 'refused' THEN r.response END,
+                   CASE WHEN s.state = ANY (ARRAY['pending', 'completed']) THEN r.request END,
                    CASE WHEN s.state = 'completed' THEN r.response END,
-                   CASE WHEN s.state = 'refused' THEN 'insufficient balance' END COLLATE "C",
-                   NULL, NULL, NULL, NULL, NULL
+                   NULL, NULL, NULL, NULL, NULL, NULL
               FROM @extschema@.request_result AS r
              CROSS JOIN LATERAL (SELECT @extschema@.idempotency_debit_state(r.request, r.response)) AS s (state)
              WHERE NOT (SELECT row_security_active('@extschema@.account'::regclass::oid))
@@ -94,8 +91,14 @@ CREATE VIEW @extschema@.idempotency_keys WITH (security_barrier) AS
       LEFT JOIN @extschema@.operation_contract AS c ON c.operation = k.operation
      CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('operate'::text, NULL::text))
                                 OR @extschema@.idempotency_has_access('operate'::text, k.scope)) AS o (operates)
-     CROSS JOIN LATERAL (SELECT (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
-                                OR @extschema@.idempotency_has_access('support'::text, k.scope)) AS s (supports)
+     -- The level operate includes support. Checking support alone would suffice, but an update across several versions
+     -- could deadlock if it replaced a view.
+     CROSS JOIN LATERAL (SELECT CASE WHEN o.operates THEN true
+                                     WHEN EXISTS (SELECT FROM @extschema@.idempotency_grant AS g
+                                                   WHERE g.access = 'support')
+                                     THEN (SELECT @extschema@.idempotency_has_access('support'::text, NULL::text))
+                                          OR @extschema@.idempotency_has_access('support'::text, k.scope)
+                                END) AS s (supports)
      WHERE (SELECT @extschema@.idempotency_has_access('read'::text, NULL::text))
         OR @extschema@.idempotency_has_access('read'::text, k.scope);
 COMMENT ON VIEW @extschema@.idempotency_keys IS

@@ -55,8 +55,7 @@ SELECT * FROM t.store();
 SELECT state, replayed, response, http_status, sqlstate, message FROM find_request('1', 'debit:v1', 'big')
  UNION ALL
 SELECT state, replayed, response, http_status, sqlstate, message FROM abandon_request('1', 'debit:v1', 'big');
-SELECT state, request, response, http_status, sqlstate, message FROM idempotency_keys
- WHERE scope = '1' AND request_key = 'big';
+SELECT state, response FROM idempotency_keys WHERE scope = '1' AND request_key = 'big';
 SELECT left(line, 7), line ~ 'P0001' AS names_the_error FROM explain_request('1', 'debit:v1', 'big') AS line;
 SELECT count(*) AS problems FROM verify_idempotency() WHERE table_name = 'request_result';
 

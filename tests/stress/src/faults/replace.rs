@@ -45,7 +45,7 @@ pub async fn update(edition: Edition, client: &Client) -> Result<u64> {
     let new = library.with_extension("so.new");
     fs::copy(&library, &new)?;
     fs::rename(&new, &library)?;
-    // As docs/upgrade.md says, a concurrent grant can make the update from an old version fail.
+    // As docs/upgrade.md says, a concurrent grant can make the update fail.
     while let Err(error) = insist(client, "ALTER EXTENSION idempotency UPDATE").await {
         if !format!("{error:#}").contains("tuple concurrently updated") {
             return Err(error);
