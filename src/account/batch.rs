@@ -77,10 +77,8 @@ fn decide<'a>(
     amounts: &[Option<i64>],
     mut balance: i64,
 ) -> i64 {
-    let mut in_order = allocator::collect(keys.iter_mut().map(|key| (key.first.index, key)));
-    in_order.sort_unstable_by_key(|&(index, _)| index);
-    for (index, key) in in_order {
-        let stored = match amounts[index] {
+    for key in batch::in_item_order(keys) {
+        let stored = match amounts[key.first.index] {
             Some(amount) if amount <= balance => {
                 balance -= amount;
                 completed_result(jsonb::object(store.memory(), "balance", balance))

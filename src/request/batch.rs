@@ -122,14 +122,13 @@ fn perform<'a>(
     reserved: &mut [&mut Key<'a>],
     requests: &[Option<Request<'a>>],
 ) -> Result<()> {
-    let mut in_order = allocator::collect(reserved.iter_mut().map(|key| (key.first.index, key)));
-    in_order.sort_unstable_by_key(|&(index, _)| index);
-    let requests = allocator::collect(in_order.iter().filter_map(|&(index, _)| requests[index]));
+    let in_order = batch::in_item_order(reserved);
+    let requests = allocator::collect(in_order.iter().filter_map(|key| requests[key.first.index]));
     store.close(); // DDL in the effect would fail on an open table.
     let memory = store.memory();
     let responses = call_effect(memory, effect, &requests)?;
     let now = store.now();
-    for (((_, key), request), output) in in_order.into_iter().zip(requests).zip(responses) {
+    for ((key, request), output) in in_order.into_iter().zip(requests).zip(responses) {
         let (response, http_status) = split_status(memory, output, DEFAULT_STATUS)?;
         arguments::check_response(contract, response)?;
         // Nothing could undo the writes of only this item.

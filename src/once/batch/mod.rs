@@ -101,6 +101,13 @@ pub fn keys_of<'a>(calls: impl Iterator<Item = Option<KeyedCall<'a>>>) -> Result
     Ok(keys)
 }
 
+/// Returns the keys in the order of their first items. The slice keeps its own order, which is that of the locks.
+pub fn in_item_order<'k, 'a>(keys: &'k mut [&mut Key<'a>]) -> Vec<&'k mut Key<'a>> {
+    let mut in_order = allocator::collect(keys.iter_mut().map(|key| &mut **key));
+    in_order.sort_unstable_by_key(|key| key.first.index);
+    in_order
+}
+
 /// Passes the reserved keys to `effect`, if there are any. Meanwhile, a nested call with one of them is rejected.
 pub fn perform_reserved<'a>(
     keys: &mut [Key<'a>],
