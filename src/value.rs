@@ -28,7 +28,7 @@ pub struct Text<'a>(&'a [u8]);
 #[repr(transparent)]
 pub struct Json<'a>(&'a [u8]);
 
-/// A one-dimensional `text[]` or `jsonb[]` in its binary form.
+/// A one-dimensional array in its binary form.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Array<'a>(&'a [u8]);
@@ -152,6 +152,7 @@ pub enum Value<'a> {
     Text(Text<'a>),
     Uuid(&'a [u8; 16]),
     Json(Json<'a>),
+    Bigints(Array<'a>),
     Texts(Array<'a>),
     Jsons(Array<'a>),
     /// A `timestamptz`, in microseconds since 2000-01-01 00:00:00 UTC.
@@ -190,6 +191,7 @@ pub enum ColumnType {
     Text,
     Uuid,
     Json,
+    Bigints,
     Texts,
     Jsons,
     Timestamp,

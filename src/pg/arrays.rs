@@ -35,6 +35,12 @@ const fn varlena_type(oid: Oid) -> ElementType {
     }
 }
 
+/// Builds a `bigint[]`. `numbers` must not be empty.
+pub fn bigints(memory: Memory<'_>, numbers: impl Iterator<Item = i64>) -> Array<'_> {
+    // SAFETY: every value is a `bigint`.
+    unsafe { construct(memory, BIGINT, numbers.map(Value::Bigint)) }
+}
+
 /// Builds a `text[]`. `texts` must not be empty.
 pub fn texts<'a>(memory: Memory<'a>, texts: &[Text<'_>]) -> Array<'a> {
     let values = texts.iter().map(|&text| Value::Text(text));

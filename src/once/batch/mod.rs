@@ -5,7 +5,7 @@ mod report;
 mod reserve;
 
 pub use report::report;
-pub use reserve::{reserve_key, try_together};
+pub use reserve::{reserve_keys, try_together};
 
 use crate::error::{Error, Result};
 use crate::once::KeyedCall;

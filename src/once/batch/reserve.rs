@@ -1,7 +1,7 @@
-//! Finds or inserts the records of a batch's keys: all together if no other transaction is in the way, and otherwise
-//! one by one, as the single calls do.
+//! Finds or inserts the records of a batch's keys: by direct access if no other transaction is in the way, and
+//! otherwise in the order of the keys, with the waits of the single calls.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::once::batch::{Key, Status};
 use crate::once::{Reservation, reserve};
 use crate::pg::memory::allocator;
@@ -28,10 +28,10 @@ pub fn try_together<'a>(
     mut write: impl FnMut(&mut [&mut Key<'a>]) -> bool,
 ) -> Result<()> {
     if !store.writes_batches() {
-        return look_up(store, keys).map(drop);
+        return look_up(store, keys.iter_mut()).map(drop);
     }
     if !seem_new(store, keys, needs_write)? {
-        look_up(store, keys)?;
+        look_up(store, keys.iter_mut())?;
     }
     for _ in 0..MAX_TRIES_TOGETHER {
         let mut new = allocator::collect(keys.iter_mut().filter(|key| key.is_new()));
@@ -40,7 +40,7 @@ pub fn try_together<'a>(
         }
         new.iter_mut().for_each(|key| key.status = Status::Absent);
         // If no further record is visible, the transaction that is in the way has not ended.
-        if !look_up(store, keys)? {
+        if !look_up(store, keys.iter_mut())? {
             break;
         }
     }
@@ -68,9 +68,12 @@ fn seem_new<'a>(
 }
 
 /// Looks up the absent keys, and returns whether any has a record.
-fn look_up<'a>(store: &Store<'a>, keys: &mut [Key<'a>]) -> Result<bool> {
+fn look_up<'k, 'a: 'k>(
+    store: &Store<'a>,
+    keys: impl Iterator<Item = &'k mut Key<'a>>,
+) -> Result<bool> {
     let is_absent = |key: &&mut Key<'a>| matches!(key.status, Status::Absent);
-    let mut absent = allocator::collect(keys.iter_mut().filter(is_absent));
+    let mut absent = allocator::collect(keys.filter(is_absent));
     let identities = allocator::collect(absent.iter().map(|key| key.first.call.identity));
     let mut has_found = false;
     store.find_all(&identities, |n, record| {
@@ -80,18 +83,41 @@ fn look_up<'a>(store: &Store<'a>, keys: &mut [Key<'a>]) -> Result<bool> {
     Ok(has_found)
 }
 
-/// Inserts the record of a new key, which is pending unless `predicted`, or finds the record of the transaction that
-/// was first. Fails like [`reserve`]. The caller must lock a reserved key's account later, in place of the foreign
-/// key's check.
-pub fn reserve_key<'a>(
+/// Inserts the records of new keys, or finds those of the transactions that were first. A record is pending unless
+/// `predict` returns its result. Fails like [`reserve`]. The caller must lock the accounts of the reserved keys later,
+/// in place of the foreign key's check.
+pub fn reserve_keys<'a>(
     store: &Store<'a>,
-    key: &mut Key<'a>,
-    predicted: Option<RecordResult<'a>>,
+    new: &mut [&mut Key<'a>],
+    deadline: Deadline,
+    predict: impl Fn(&Key<'a>) -> Option<RecordResult<'a>>,
 ) -> Result<()> {
-    let call = &key.first.call;
-    key.status = match reserve(store, call, || Ok(predicted), call.account_id)? {
-        Reservation::Acquired { .. } => Status::Reserved(predicted),
-        Reservation::Found(record) => Status::Found(record),
-    };
+    if !store.writes_sets() {
+        for key in new {
+            let (call, predicted) = (&key.first.call, predict(key));
+            key.status = match reserve(store, call, || Ok(predicted), call.account_id)? {
+                Reservation::Acquired { .. } => Status::Reserved(predicted),
+                Reservation::Found(record) => Status::Found(record),
+            };
+        }
+        return Ok(());
+    }
+    let records = allocator::collect(new.iter().map(|key| {
+        let result = predict(key).unwrap_or(RecordResult::PENDING);
+        (key.first.call.identity, key.stored_request(store), result)
+    }));
+    for (key, is_inserted) in new.iter_mut().zip(store.reserve_all(&records, deadline)?) {
+        key.status = if is_inserted {
+            Status::Reserved(predict(key))
+        } else {
+            store.count_wait(key.first.call.identity.operation());
+            Status::Absent
+        };
+    }
+    look_up(store, new.iter_mut().map(|key| &mut **key))?;
+    // A conflicting record has been deleted since. Inserting it now would break the order of the locks.
+    if new.iter().any(|key| key.is_new()) {
+        return Err(Error::Serialization);
+    }
     Ok(())
 }
