@@ -80,6 +80,16 @@ check 'a reservation cannot commit after SET CONSTRAINTS' 'acquired open ERROR: 
 check 'a reservation can be completed after SET CONSTRAINTS' 'acquired completed' \
     "$(results "${RESERVE[@]}" "${IMMEDIATE[@]}" "${IMMEDIATE[@]}" -c "SELECT state FROM complete_request('1')" -c COMMIT)"
 
+# Roles with access use can call the steps of run_batch() directly, and could finish only some of its keys.
+BEGIN_BATCH=(-c BEGIN -c "SELECT new_keys FROM idempotency_begin_batch('{s,s}', 'a:v1', '{one,two}', '{1,2}', NULL)")
+for finish in "idempotency_end_batch('{s}', 'a:v1', '{one}', '{1}', '{1}')" "complete_request('s', 'a:v1', 'one', '1')" \
+    "idempotency_end_effect('s', 'a:v1', 'one', NULL, '1', 200)" \
+    "idempotency_end_effect('s', 'a:v1', 'one', json_populate_record(NULL::operation_contract,
+                                                                     '{\"transient_statuses\": [503]}'), '1', 503)"; do
+    check "a batch cannot commit after only $finish" '{one,two} ERROR:  55000' \
+        "$(until_error "${BEGIN_BATCH[@]}" -c "SELECT FROM $finish" -c COMMIT)"
+done
+
 # With sequential scans, each call would read all earlier rows of a table. The last query names any table from which
 # the calls have read more than half of that.
 CALLS=200

@@ -1,5 +1,12 @@
 -- run_batch(). As in effects.sql, only its first and last steps run as the owner.
 
+-- A digest of a batch's new keys. Only one of their records queues the trigger idempotency_record_finished, because a
+-- trigger for each would be slow. That record has this digest as its provider_key, and counts as pending until
+-- idempotency_end_batch() finishes the same keys and removes the digest.
+CREATE FUNCTION @extschema@.idempotency_batch_digest(scopes text[], request_keys text[]) RETURNS text
+LANGUAGE sql STABLE
+RETURN encode(sha256(array_send(scopes) || array_send(request_keys)), 'hex');
+
 -- The first step: inserts a pending record for each new key. The arrays new_* have those keys' items, in their order.
 -- The others have one element for each item. An item that gets a response of the effect has its position in sources.
 CREATE FUNCTION @extschema@.idempotency_begin_batch(
@@ -95,8 +102,9 @@ BEGIN
             codes[item] := '22023';
         END IF;
     END LOOP;
-    -- Queue idempotency_record_finished for only one record, because run_batch() finishes all of them or fails.
-    UPDATE idempotency_record AS i SET created_at = i.created_at
+    -- Assigning created_at queues the trigger.
+    UPDATE idempotency_record AS i
+       SET created_at = i.created_at, provider_key = idempotency_batch_digest(new_scopes, new_keys)
      WHERE i.scope = new_scopes[1] COLLATE "C" AND i.operation = operation AND i.request_key = new_keys[1] COLLATE "C";
 END $$;
 
@@ -111,6 +119,7 @@ DECLARE
     contract @extschema@.operation_contract;
     statuses integer[];
     written bigint;
+    digest pg_catalog.text := idempotency_batch_digest(scopes, request_keys);
 BEGIN
     IF ordinalities IS DISTINCT FROM ARRAY(SELECT generate_series(1, cardinality(request_keys)::int8))
        OR cardinality(responses) IS DISTINCT FROM cardinality(request_keys) THEN
@@ -128,11 +137,12 @@ BEGIN
       WHERE NOT (idempotency_is_status(u.status) AND idempotency_admit_body(u.response, contract.max_response_bytes))
          OR u.status = ANY (contract.transient_statuses);
     UPDATE idempotency_record AS i
-       SET state = 'completed', response = u.response, http_status = u.status, completed_at = clock_timestamp()
+       SET state = 'completed', response = u.response, http_status = u.status, completed_at = clock_timestamp(),
+           provider_key = NULL
       FROM unnest(scopes, request_keys, statuses, responses) AS u (scope, key, status, response),
            LATERAL (SELECT f.tableoid, f.ctid FROM idempotency_record AS f
                      WHERE f.scope = u.scope AND f.operation = operation AND f.request_key = u.key
-                       AND f.state = 'pending' AND f.provider_key IS NULL
+                       AND f.state = 'pending' AND (f.provider_key IS NULL OR f.provider_key = digest)
                        AND (f.xmin = pg_current_xact_id()::xid OR idempotency_is_own(f.xmin, f.created_at))
                     OFFSET 0) AS f (rel, tid)
      WHERE i.ctid = f.tid AND i.tableoid = f.rel;
