@@ -17,7 +17,6 @@ CONTENTS = """
 ENABLE = "ALTER TABLE account ENABLE ROW LEVEL SECURITY;"
 FORCE = f"{ENABLE} ALTER TABLE account FORCE ROW LEVEL SECURITY;"
 OWN = "CREATE POLICY own ON account USING (account_id = 1);"
-QUOTES = r"""PERFORM E'\'', $q$'%1$s$q$ AS "'"; UPDATE ONLY"public".log SET id = 1; PERFORM 'x', $q$y$q$"""
 DEBIT = "debit_once(2, 'new', 1)"
 WRITES = [
     DEBIT,
@@ -180,8 +179,6 @@ def writing_trigger(code):
     """Returns a script after which each debit runs the code. The table public.log has an unsafe trigger."""
     return f"""
         CREATE TABLE public.log (id int); {trigger_on("public.log")}
-        CREATE TABLE log (id int);
-        CREATE FUNCTION public."Write"() RETURNS void BEGIN ATOMIC INSERT INTO public.log VALUES (1); END;
         CREATE FUNCTION public.on_debit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {code}; RETURN NULL; END $$;
         CREATE TRIGGER on_debit AFTER UPDATE ON account FOR EACH ROW EXECUTE FUNCTION public.on_debit();"""
 
@@ -189,13 +186,16 @@ def writing_trigger(code):
 @pytest.mark.parametrize(
     ("code", "tables"),
     [
-        ("insert into PUBLIC.log(id) values (1)", ""),
-        ('PERFORM public."Write" ()', ""),
-        ("INSERT INTO log VALUES (1)", "ALTER FUNCTION public.on_debit SET search_path = public, idempotency"),
-        (QUOTES, ""),
-        ("UPDATE parent SET id = 1", "CREATE TABLE parent (id int); ALTER TABLE public.log INHERIT parent"),
+        ("INSERT INTO public.log VALUES (1)", ""),
+        ("EXECUTE format('INSERT INTO public.%I VALUES (1)', 'log')", ""),
+        ("INSERT INTO entries VALUES (1)", "CREATE VIEW entries AS TABLE public.log"),
+        (
+            "UPDATE parent SET id = 2",
+            """CREATE TABLE parent (id int PRIMARY KEY);
+               ALTER TABLE public.log ADD FOREIGN KEY (id) REFERENCES parent ON UPDATE CASCADE""",
+        ),
     ],
-    ids=["statement", "function", "path", "quotes", "child"],
+    ids=["statement", "dynamic", "view", "cascade"],
 )
 def test_deferrable_trigger_on_a_table_that_a_trigger_writes_to(sh, code, tables):
     require_version_18(sh)
@@ -215,18 +215,71 @@ def test_open_session_notices_that_such_a_trigger_is_fixed(sh):
 
 
 @pytest.mark.parametrize(
-    "code",
+    ("access", "result"),
     [
-        "PERFORM FROM public.log FOR UPDATE; -- UPDATE public.log\n /* UPDATE public.log */ NULL",
-        "RAISE DEBUG 'cannot update public.log'",
-        "INSERT INTO log VALUES (1)",
-        "DELETE FROM public.log",
+        ("GRANT SELECT ON public.log TO tenant", "00000 1"),
+        ("GRANT INSERT (id) ON public.log TO tenant", "42501 0"),
+        ("GRANT DELETE ON public.log TO PUBLIC", "42501 0"),
+        ("CREATE VIEW public.entries AS TABLE public.log; GRANT INSERT ON public.entries TO tenant", "42501 0"),
+        (
+            """CREATE TABLE public.parent (id int); ALTER TABLE public.log INHERIT public.parent;
+               GRANT UPDATE ON public.parent TO tenant""",
+            "42501 0",
+        ),
+        (
+            """CREATE TABLE public.parent (id int PRIMARY KEY); GRANT DELETE ON public.parent TO tenant;
+               ALTER TABLE public.log ADD FOREIGN KEY (id) REFERENCES public.parent ON DELETE CASCADE""",
+            "42501 0",
+        ),
+        ("GRANT SELECT ON public.log TO tenant; SET ROLE tenant; CREATE VIEW report AS TABLE public.log", "00000 1"),
     ],
-    ids=["comment", "literal", "other_schema", "other_event"],
+    ids=["read_only", "column", "public", "view", "parent", "cascade", "own_view"],
 )
-def test_trigger_that_another_trigger_cannot_queue_is_allowed(sh, code):
-    query(sh, writing_trigger(code))
+def test_trigger_of_another_application_counts_if_the_owner_can_write(sh, access, result):
+    require_version_18(sh)
+    query(sh, writing_trigger("NULL"))
+    query(sh, f"ALTER TABLE public.log OWNER TO guest; {access}", PGUSER="postgres")
+    assert results(sh, attempt(DEBIT)) == [result]
+
+
+@pytest.mark.parametrize(
+    "addition",
+    [
+        "CREATE RULE log AS ON UPDATE TO account DO ALSO INSERT INTO public.other DEFAULT VALUES",
+        "ALTER TABLE request_result ADD COLUMN logged bool, ALTER logged SET DEFAULT public.log()",
+        "ALTER TABLE account ADD CHECK (public.log()) NOT VALID",
+    ],
+    ids=["rule", "default", "constraint"],
+)
+def test_added_code_other_than_a_trigger_counts(sh, addition):
+    require_version_18(sh)
+    log = """CREATE FUNCTION public.log() RETURNS bool
+             BEGIN ATOMIC INSERT INTO public.other DEFAULT VALUES RETURNING true; END"""
+    query(sh, f"{trigger_on('public.other')} {log}; {addition}")
+    assert results(sh, attempt(DEBIT)) == ["42501 0"]
+    assert 'trigger "late" on public.other ' in query(sh, "SELECT problem FROM verify_idempotency()")
+
+
+@pytest.mark.parametrize(
+    "addition",
+    [
+        "CREATE RULE keep AS ON DELETE TO account DO INSTEAD NOTHING",
+        "ALTER TABLE account ADD COLUMN flag bool DEFAULT public.flag()",
+        "CREATE POLICY flagged ON account FOR SELECT USING (public.flag())",
+        "CREATE TRIGGER keep BEFORE TRUNCATE ON request_result EXECUTE FUNCTION public.audit()",
+        "ALTER TABLE request_result ADD COLUMN id uuid DEFAULT gen_random_uuid(), ADD COLUMN n serial",
+    ],
+    ids=["rule", "default", "policy", "truncate", "built_in"],
+)
+def test_added_code_that_cannot_write_during_a_call_does_not_count(sh, addition):
+    query(sh, f"{trigger_on('public.other')} CREATE FUNCTION public.flag() RETURNS bool RETURN true; {addition}")
     assert results(sh, attempt(DEBIT)) == ["00000 1"]
+
+
+def test_trigger_on_another_table_is_allowed_without_added_code(sh):
+    query(sh, trigger_on("public.other"))
+    assert set(results(sh, "".join(attempt(call) for _, call in FIRST_CALLS))) == {"00000 1"}
+    assert "trigger" not in query(sh, "SELECT problem FROM verify_idempotency()")
 
 
 def test_trigger_that_the_call_cannot_queue_is_allowed(sh):

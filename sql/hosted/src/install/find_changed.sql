@@ -8,7 +8,8 @@ BEGIN
         BEGIN
             EXECUTE COALESCE(locks[1], '');
             FOREACH definition SLICE 1 IN ARRAY definitions LOOP
-                IF definition[1] ~ ('^FUNCTION idempotency_(sql_parts|words|drift|unquote|named_in|'
+                IF definition[1] ~ ('^FUNCTION idempotency_(sql_parts|words|drift|may_write|has_added_code|'
+                                    || 'has_write_privilege|'
                                     || '(added|reached|unsafe)_triggers)[(]') THEN
                     -- The comparison below needs the new versions of these functions.
                     EXECUTE definition[2];
