@@ -27,8 +27,9 @@ BEGIN
     END IF;
     IF response IS NULL OR NOT idempotency_is_status(http_status)
        OR NOT idempotency_admit_body(response, contract.max_response_bytes) THEN
-        PERFORM idempotency_require('response', response), idempotency_check_status(http_status),
-                idempotency_check_body('response', response, contract.max_response_bytes);
+        unused := idempotency_require('response', response);
+        PERFORM idempotency_check_status(http_status);
+        unused := idempotency_check_body('response', response, contract.max_response_bytes);
     END IF;
     IF http_status = ANY (contract.transient_statuses) THEN
         PERFORM idempotency_error('transient_response', http_status::text);

@@ -4,14 +4,16 @@
 -- retry's request differs from the stored one. It also rejects a record with comparison options.
 CREATE FUNCTION @extschema@.idempotency_check_retry(r @extschema@.idempotency_record, request jsonb) RETURNS void
 LANGUAGE plpgsql AS $$
+DECLARE
+    unused text;
 BEGIN
     IF idempotency_checked_state(r.state) IN ('abandoned', 'gone') THEN
         PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, r.state);
     ELSIF r.comparison IS NOT NULL THEN
         PERFORM idempotency_error('unsupported_record');
     ELSIF r.request IS DISTINCT FROM request THEN
-        PERFORM idempotency_key_error(r.scope, r.operation, r.request_key, 'mismatch',
-                                      idempotency_mismatch_paths(r.request, request));
+        unused := idempotency_key_error(r.scope, r.operation, r.request_key, 'mismatch',
+                                        idempotency_mismatch_paths(r.request, request));
     END IF;
 END $$;
 
@@ -66,11 +68,11 @@ BEGIN
             ELSIF idempotency_is_running(scope, operation, request_key) THEN
                 PERFORM idempotency_error('own_effect');
             END IF;
-            PERFORM idempotency_check_retry(r, request);
+            unused := idempotency_check_retry(r, request);
             PERFORM idempotency_reject_unfinished(r, is_effect);
         ELSIF NOT idempotency_admit_first_call(request_key, request, contract.operation IS NOT NULL,
                                                contract.max_key_bytes, contract.max_request_bytes) THEN
-            PERFORM idempotency_check_first_call(operation, request_key, request, contract);
+            unused := idempotency_check_first_call(operation, request_key, request, contract);
         END IF;
         -- The setting holds only one reservation. Further ones are found by an infinite lease; see transaction.sql.
         is_indexed := NOT is_effect AND idempotency_local('reservation') <> '';

@@ -5,7 +5,7 @@
 -- idempotency_end_batch() finishes the same keys and removes the digest.
 CREATE FUNCTION @extschema@.idempotency_batch_digest(scopes text[], request_keys text[]) RETURNS text
 LANGUAGE sql STABLE
-RETURN encode(sha256(array_send(scopes) || array_send(request_keys)), 'hex');
+RETURN encode(sha256(convert_to(scopes::text || request_keys::text, getdatabaseencoding())), 'hex');
 
 -- The first step: inserts a pending record for each new key. The arrays new_* have those keys' items, in their order.
 -- The others have one element for each item. An item that gets a response of the effect has its position in sources.
@@ -33,8 +33,14 @@ BEGIN
     -- A slice starts at 1.
     scopes := scopes[:];
     request_keys := request_keys[:];
-    requests := requests[:];
     SELECT * INTO contract FROM operation_contract AS c WHERE c.operation = operation;
+    FOREACH n IN ARRAY idempotency_oversized(requests, contract.max_request_bytes) LOOP
+        PERFORM FROM idempotency_record AS r
+          WHERE r.scope = scopes[n] AND r.operation = operation AND r.request_key = request_keys[n];
+        CONTINUE WHEN FOUND;
+        requests[array_lower(requests, 1) + n - 1] := idempotency_invalid_body();
+    END LOOP;
+    requests := requests[:];
     wait_ms := idempotency_bound(wait_timeout, contract.wait_timeout);
     LOOP
         SELECT array_agg(i.verdict), array_agg((i.verdict IN ('completed', 'refused')) IS TRUE),

@@ -55,6 +55,11 @@ SELECT name, result, code, message
        t.attempt(format($$SELECT response FROM run_batch('{s}', 'b:v1', ARRAY[%L], '{7}', %L::regproc::oid::regprocedure)$$,
                         concat('key ', name), name));
 
+-- The client's encoding need not have the characters of a key.
+SET client_encoding = 'LATIN1';
+SELECT verdict FROM run_batch('{s}', 'b:v1', ARRAY[U&'key \20AC'], '{1}', 't.composite(text[], text[], jsonb[])');
+RESET client_encoding;
+
 -- The effect runs as the caller, who needs the privilege to execute it.
 BEGIN;
 CREATE ROLE regress_batch_caller;
