@@ -117,8 +117,8 @@ check 'an abandoned message is rejected' idempotency_abandoned "$(reason_of call
 
 # Positions in a log.
 log="'inbox', 'log'"
-check 'only a higher position is accepted' 'first=t same=f higher=t lower=f' "$(named call "accept_position($log, 7) AS first,
-    accept_position($log, 7) AS same, accept_position($log, 8) AS higher, accept_position($log, 6) AS lower")"
+check 'only a higher position is accepted' 'first=t same=f higher=t lower=f' "$(named call "accept_position($log, 7) AS first;
+    SELECT accept_position($log, 7) AS same, accept_position($log, 8) AS higher; SELECT accept_position($log, 6) AS lower")"
 check 'a worker knows the position' 'same=f higher=t find_position=9' \
     "$(named via_worker call "accept_position($log, 8) AS same, accept_position($log, 9) AS higher, find_position($log)")"
 check 'a batch continues from the position' 'duplicate,accepted' \

@@ -5,8 +5,8 @@
 create_cluster
 
 # Before the distribution, the coordinator stores one key of each kind.
-calls="SELECT debit_once(1, 'k', 100), consume_once('s', md5('m')::uuid, 1, 5), accept_message('s', 'm'),
-    accept_position('s', 'log', 7), state FROM begin_attempt('s', 'charge:v1', 'k', '1')"
+calls="SELECT debit_once(1, 'k', 100), consume_once('s', md5('m')::uuid, 1, 5), accept_message('s', 'm');
+    SELECT accept_position('s', 'log', 7), state FROM begin_attempt('s', 'charge:v1', 'k', '1')"
 PGUSER=keeper setup <<SQL
 INSERT INTO account VALUES (1, 1000);
 SELECT configure_operation('charge:v1', '{"lease": "1 hour"}'), grant_idempotency('app', 'use', scopes => '{*}');

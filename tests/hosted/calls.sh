@@ -96,10 +96,12 @@ CALLS=200
 SEQUENTIAL_ROWS=$((CALLS * CALLS / 2))
 TABLES='idempotency_record, accepted_message, request_result'
 run -c "CREATE FUNCTION answer(text[], text[], jsonb[]) RETURNS TABLE (n bigint, r jsonb) LANGUAGE sql AS 'SELECT 1, \$3[1]'"
+run -c "CREATE FUNCTION accept(k text) RETURNS bool
+        BEGIN ATOMIC SELECT accept_message('s', k); SELECT accept_position('s', k, 1); END"
 run -c "TRUNCATE $TABLES" -c "VACUUM ANALYZE $TABLES, accepted_position, idempotency_attempt_history"
 check 'calls use the indexes of tables that were analyzed while empty' "count=$CALLS" "$(named run -c BEGIN -c "
     SELECT count(*) FROM generate_series(1, $CALLS) AS n, CAST(n AS text) AS k,
-        debit_once(1, k, 1), accept_message('s', k), accept_messages('t', ARRAY[k]), accept_position('s', k, 1),
+        debit_once(1, k, 1), accept(k), accept_messages('t', ARRAY[k]),
         debit_batch('{1}', ARRAY['b' || k], '{1}'), run_batch('{t}', 'a:v1', ARRAY[k], '{1}', 'answer(text[], text[], jsonb[])'),
         run_sql_once('s', 'a:v1', k, '1', 'SELECT 1'), begin_attempt('s', 'b:v1', k, '1', token => md5(k)::uuid) AS b,
         release_attempt('s', 'b:v1', k, b.token) AS r, begin_attempt('s', 'b:v1', r.request_key, '1') AS again" -c "

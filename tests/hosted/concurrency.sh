@@ -30,8 +30,8 @@ blocked_by() {
 }
 
 # Another transaction holds one key of each kind, and has locked account 2.
-prepare_transaction keys "SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm'), accept_position('s', 't', 1),
-        run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
+prepare_transaction keys "SELECT FROM debit_once(1, 'k', 1), accept_message('s', 'm');
+    SELECT FROM accept_position('s', 't', 1), run_sql_once('s', 'a:v1', 'k', '1', 'SELECT 1');
     SELECT FROM account WHERE account_id = 2 FOR UPDATE"
 # 2.5 milliseconds end before this lock_timeout, but 2.5 seconds would not.
 UNITLESS_WAIT=2.5 LOCK_TIMEOUT=2s

@@ -68,7 +68,7 @@ SET search_path = idempotency;
 BEGIN;
 SELECT consume_once(a || b, '00000000-0000-0000-0000-000000000001', 1, 1) FROM pg_temp.key;
 SELECT verdict FROM pg_temp.key, accept_messages(a || b, ARRAY['1'], '{1}');
-SELECT accept_message(a || b, '1', '1') FROM pg_temp.key;
+SELECT accept_message((SELECT a || b FROM pg_temp.key), '1', '1');
 SELECT state FROM pg_temp.key, reserve_request(a || b, 'type:v1', '1', '1');
 SELECT request_key FROM current_request();
 SELECT state FROM complete_request('1');

@@ -32,7 +32,7 @@ NO_ARBITER = "42P10"
 
 SET_UP = """
     INSERT INTO account VALUES (1, 100), (2, 100), (3, 0), (4, 100);
-    SELECT accept_position('s', 'one', 1), accept_position('s', 'batch', 1);
+    SELECT accept_position('s', 'one', 1); SELECT accept_position('s', 'batch', 1);
     CREATE TABLE public.work (call text);
     CREATE FUNCTION public.work(call text) RETURNS jsonb LANGUAGE sql
         AS 'INSERT INTO public.work VALUES (call) RETURNING to_jsonb(call)';

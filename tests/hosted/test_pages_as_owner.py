@@ -52,7 +52,7 @@ def test_stop_using_lz4(sh, edition):
 def test_empty_the_tables(sh, edition):
     calls = """INSERT INTO account VALUES (1, 10);
                SELECT debit_once(1, 'k', 1), consume_once('s', md5('m')::uuid, 1, 1);
-               SELECT accept_message('s', 'm'), accept_position('s', 'log', 1);
+               SELECT accept_message('s', 'm'); SELECT accept_position('s', 'log', 1);
                SELECT state FROM begin_attempt('s', 'a:v1', 'k', '1')"""
     first = query(sh, calls)
     query(sh, *steps("drivers", "Tests that empty all tables"))

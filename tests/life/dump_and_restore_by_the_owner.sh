@@ -42,9 +42,9 @@ SELECT state, sqlstate, message FROM bank.run_sql_once('t', 'pay:v1', 'no rows',
 SELECT state, sqlstate, message FROM bank.run_sql_once('t', 'pay:v1', 'refused', '{}', 'SELECT bank.decline()');
 SELECT state FROM bank.abandon_request('t', 'pay:v1', 'abandoned');
 SELECT state FROM bank.abandon_request('1', 'debit:v1', 'abandoned');
-SELECT count(bank.accept_message('s', 'm-' || n, to_jsonb(n))) FROM generate_series(1, 50) AS n;
+SELECT count(*) FROM generate_series(1, 50) AS n, bank.accept_messages('s', ARRAY['m-' || n], ARRAY[to_jsonb(n)]);
 SELECT state FROM bank.abandon_request('s', 'accept:v1', 'given up');
-SELECT count(bank.accept_position('s', 'log/' || n, n)) FROM generate_series(1, 5) AS n;
+SELECT count(*) FROM generate_series(1, 5) AS n, bank.accept_positions('s', 'log/' || n, ARRAY[n]);
 SQL
 }
 # Prints the rows, contracts, grants, privileges and owners.

@@ -22,7 +22,7 @@ PGAPPNAME=holder open_session
 in_session "BEGIN;
     SELECT debit_once(1, 'held', 100), consume_once('s', md5('held')::uuid, 1, 5);
     SELECT run_sql_once('s', 'test:v1', 'held', '1', 'SELECT 7');
-    SELECT accept_message('s', 'held'), accept_position('s', 'held', 5)"
+    SELECT accept_message('s', 'held'); SELECT accept_position('s', 'held', 5)"
 PRIMARY=$PGHOST
 holder_state() { run -h "$PRIMARY" -c "SELECT state FROM pg_stat_activity WHERE application_name = 'holder'"; }
 held_lsn=$(run -c 'SELECT pg_current_wal_insert_lsn()')

@@ -13,7 +13,7 @@ CREATE FUNCTION take(message jsonb) RETURNS jsonb LANGUAGE sql AS 'SELECT messag
 SQL
 
 DELIVERIES=(
-    "SELECT accept_message('s', 'one'), accept_message('s', 'two', '{\"n\": 2}')"
+    "SELECT accept_message('s', 'one'); SELECT accept_message('s', 'two', '{\"n\": 2}')"
     "SELECT verdict FROM accept_messages('s', '{a,b,a}', '{1,2,1}')"
     "SELECT accept_position('s', 'log/0', 7)"
     "SELECT verdict FROM consume_batch('s', '{c,d,c}', '{3,4,3}', 'take(jsonb)')"

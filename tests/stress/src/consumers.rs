@@ -274,8 +274,10 @@ async fn read(session: &Session, stream: i64, rng: &mut StdRng) -> Result<bool, 
     let to = (from + rng.random_range(0..20)).min(POSITIONS);
     session
         .batch(&format!(
-            "INSERT INTO taken_of_log (stream, n) SELECT {stream}, n FROM generate_series({from}, {to}) AS n
-              WHERE accept_position('consumers', 'log/{stream}', n)"
+            "DO $$ BEGIN FOR n IN {from}..{to} LOOP
+                 INSERT INTO taken_of_log (stream, n)
+                 SELECT {stream}, n WHERE accept_position('consumers', 'log/{stream}', n);
+             END LOOP; END $$"
         ))
         .await?;
     Ok(to == POSITIONS)

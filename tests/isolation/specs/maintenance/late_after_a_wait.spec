@@ -21,7 +21,7 @@ teardown
 session holder
 step h_begin { BEGIN; }
 step h_debit { SELECT debit_once(1, 'k', 100); }
-step h_accept { SELECT count(accept_message(s, 'm')) FROM unnest(ARRAY['message', 'messages', 'batch']) AS s; }
+step h_accept { SELECT count(*) FROM unnest(ARRAY['message', 'messages', 'batch']) AS s, accept_messages(s, ARRAY['m']); }
 step h_renew { SELECT state FROM renew_attempt('s', 'charge:v1', 'k', 'aaaaaaaa-0000-4000-8000-000000000000'); }
 step h_later { SELECT FROM pg_sleep(1.1); }
 step h_rollback { ROLLBACK; }

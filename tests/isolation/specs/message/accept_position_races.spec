@@ -51,7 +51,7 @@ step s_many { SELECT "position", verdict FROM accept_positions('s', 'log/0', ARR
 step s_many_first { SELECT "position", verdict FROM accept_positions('s', 'log/9', ARRAY[1, 2]); }
 
 session neighbour
-step n_call { SELECT accept_position('s', 'log/1', 1) AS stream, accept_position('t', 'log/0', 1) AS subscriber; }
+step n_call { SELECT accept_position('s', 'log/1', 1) AS stream; SELECT accept_position('t', 'log/0', 1) AS subscriber; }
 step n_many { SELECT verdict FROM accept_positions('s', 'log/1', ARRAY[1, 2]) UNION ALL SELECT verdict FROM accept_positions('t', 'log/0', ARRAY[1, 2]); }
 
 step n_hold { SELECT FROM pg_advisory_lock(1); }

@@ -27,8 +27,8 @@ setup
 {
     BEGIN;
     DO $$ BEGIN
-        PERFORM debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5, '1'), accept_message('s', 'k', '1'),
-                accept_position('s', 'log', 1), run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 1'),
+        PERFORM debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5, '1'), accept_message('s', 'k', '1');
+        PERFORM accept_position('s', 'log', 1), run_sql_once('s', 'test:v1', 'k', '1', 'SELECT 1'),
                 begin_attempt('s', 'test:v1', 'attempt', '1', '1 hour');
     END $$;
 }

@@ -20,7 +20,8 @@ setup
 {
     BEGIN;
     DO $$ BEGIN
-        PERFORM debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5), accept_message('s', 'k'), accept_position('s', 'log', 1);
+        PERFORM debit_once(1, 'k', 100), consume_once('s', md5('k')::uuid, 1, 5), accept_message('s', 'k');
+        PERFORM accept_position('s', 'log', 1);
         PERFORM run_sql_once('s', o, 'k', '1', 'SELECT 1') FROM unnest(ARRAY['impatient:v1', 'patient:v1', 'plain:v1']) AS o;
     END $$;
 }
@@ -47,7 +48,8 @@ step abandon { SELECT state FROM abandon_request('s', 'impatient:v1', 'k'); }
 step attempt { SELECT state FROM begin_attempt('s', 'impatient:v1', 'k', '1'); }
 step neighbors
 {
-    SELECT consume_once('t', md5('k')::uuid, 2, 5), accept_message('t', 'k'), accept_position('t', 'log', 1), debit_once(2, 'k', 5),
+    SELECT consume_once('t', md5('k')::uuid, 2, 5), accept_message('t', 'k');
+    SELECT accept_position('t', 'log', 1), debit_once(2, 'k', 5),
            (run_sql_once('t', 'impatient:v1', 'k', '1', 'SELECT 1')).state AS scope,
            (run_sql_once('s', 'other:v1', 'k', '1', 'SELECT 1', wait_timeout => '0')).state AS operation;
 }

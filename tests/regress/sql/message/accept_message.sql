@@ -1,6 +1,7 @@
 -- accept_message() returns true for a subscriber's first delivery of a message ID. A redelivery returns
 -- false and changes nothing.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 \i tests/regress/helpers/effects.psql
 \pset null '(null)'
 
@@ -20,8 +21,8 @@ SELECT accept_message('audit', 'orders-3-918273', '{"type": "fee"}');
 CREATE VIEW spelling AS SELECT id
   FROM unnest(ARRAY['a', 'A', ' a', 'a ', 'ä', E'a\u0308', E'a\nb', '''";--', '123e4567-e89b-12d3-a456-426614174000',
                     '123E4567-E89B-12D3-A456-426614174000', repeat('é', 127)]) WITH ORDINALITY AS v (id, n) ORDER BY n;
-SELECT id, accept_message('spellings', id) AS first FROM spelling;
-SELECT bool_or(accept_message('spellings', id)) AS again FROM spelling;
+SELECT id, alone.accept_message('spellings', id) AS first FROM spelling;
+SELECT bool_or(alone.accept_message('spellings', id)) AS again FROM spelling;
 
 -- Reusing an ID with a different, added or missing message is a mismatch.
 SELECT n, a.result, a.code, a.reason, a.message, substring(a.detail FROM 'Differing paths: .*') AS paths FROM (VALUES
@@ -52,9 +53,9 @@ SELECT accept_message('billing', 'undone');
 SAVEPOINT a;
 SELECT accept_message('billing', 'undone too');
 ROLLBACK TO a;
-SELECT accept_message('billing', 'undone'), accept_message('billing', 'undone too');
+SELECT alone.accept_message('billing', 'undone'), alone.accept_message('billing', 'undone too');
 ROLLBACK;
-SELECT accept_message('billing', 'undone'), accept_message('billing', 'undone too');
+SELECT alone.accept_message('billing', 'undone'), alone.accept_message('billing', 'undone too');
 
 -- A redelivery assigns no transaction ID, and works in a read-only transaction. A first delivery fails there.
 BEGIN READ ONLY;

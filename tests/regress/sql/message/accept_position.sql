@@ -1,5 +1,6 @@
 -- accept_position() accepts a log position only if it is greater than the last one accepted.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 \pset null '(null)'
 
 SELECT find_position('billing', 'orders/3');
@@ -11,16 +12,16 @@ SELECT find_position('billing', 'orders/3');
 -- "position" is a SQL keyword, so it must be quoted as an argument name.
 SELECT accept_position(subscriber => 'billing', stream => 'orders/4', "position" => 7, wait_timeout => '1 s');
 -- Each subscriber and stream has its own position. Their names are compared byte for byte.
-SELECT accept_position('audit', 'orders/3', 1), accept_position('billing', 'Orders/3', 1), accept_position('billing', 'orders/3 ', 1);
+SELECT alone.accept_position('audit', 'orders/3', 1), alone.accept_position('billing', 'Orders/3', 1), alone.accept_position('billing', 'orders/3 ', 1);
 SELECT subscriber, stream, "position", accepted_at <= clock_timestamp() AS accepted_before_now FROM accepted_position ORDER BY 1, 2;
 
 -- A rollback, also to a savepoint, restores the previous position.
 BEGIN;
 SELECT accept_position('billing', 'orders/4', 8);
 SAVEPOINT a;
-SELECT accept_position('billing', 'orders/4', 9), accept_position('billing', 'orders/5', 1);
+SELECT alone.accept_position('billing', 'orders/4', 9), alone.accept_position('billing', 'orders/5', 1);
 ROLLBACK TO a;
-SELECT accept_position('billing', 'orders/4', 9), accept_position('billing', 'orders/5', 1), find_position('billing', 'orders/4');
+SELECT alone.accept_position('billing', 'orders/4', 9), alone.accept_position('billing', 'orders/5', 1), find_position('billing', 'orders/4');
 ROLLBACK;
 SELECT find_position('billing', 'orders/4'), find_position('billing', 'orders/5');
 
@@ -45,7 +46,7 @@ ROLLBACK;
 CREATE TABLE parcel (n int PRIMARY KEY);
 PREPARE poll (bigint[], int[]) AS
     INSERT INTO parcel SELECT p.n FROM unnest($1, $2) WITH ORDINALITY AS p ("position", n, o)
-     WHERE accept_position('warehouse', 'parcels/0', p."position") ORDER BY p.o;
+     WHERE alone.accept_position('warehouse', 'parcels/0', p."position") ORDER BY p.o;
 EXECUTE poll('{1,2,3}', '{10,20,30}');
 EXECUTE poll('{2,3,4}', '{20,30,40}');
 TABLE parcel;

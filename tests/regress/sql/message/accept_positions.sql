@@ -2,9 +2,18 @@
 \i tests/regress/helpers/start.psql
 \pset null '(null)'
 
-SELECT * FROM accept_positions('billing', 'orders/3', '{5,3,5,7,6,8}');
+SELECT * FROM accept_positions('billing', 'orders/3', '{3,5,3,5,7,8}');
 SELECT find_position('billing', 'orders/3'), accept_position('billing', 'orders/3', 8), accept_position('billing', 'orders/3', 9);
 SELECT ordinality, "position", verdict FROM accept_positions(subscriber => 'billing', stream => 'orders/3', positions => '[4:6]={9,10,9223372036854775807}', wait_timeout => '1 s');
+-- A new position after a higher one would be lost, so the batch fails. A redelivery within the batch does not.
+BEGIN;
+SELECT batch, stored FROM (VALUES (2, '4,4,3'), (2, '1,3,4,2,5'), (2, '5,1,NULL,-1,5,6'), (9, '3,1,2')) AS v (stored, batch),
+                          accept_positions('s', batch, ARRAY[stored]);
+SELECT batch, a.result, a.code, a.message
+  FROM unnest(ARRAY['1,3,4,2', '1,0', '4,4,3', '1,5,3,2', '1,2,3,2,3,4', '1,3,4,2,5', '5,1,NULL,-1,5,6', '3,1,2']) AS batch,
+       t.attempt(format($$SELECT array_agg("position") FROM accept_positions('s', %1$L, '{%1$s}')
+                           WHERE verdict = 'accepted'$$, batch)) AS a;
+ROLLBACK;
 -- A null or negative position fails, without affecting the others.
 SELECT * FROM accept_positions('billing', 'orders/4', '{0,NULL,-1,1}');
 SELECT subscriber, stream, "position" FROM accepted_position ORDER BY 1, 2;
@@ -34,9 +43,12 @@ COMMIT;
 SELECT find_position('import', 'log');
 SELECT verdict, count(*) FROM accept_positions('import', 'log', (SELECT array_agg(n ORDER BY n) FROM generate_series(95001, 105000) AS n)) GROUP BY 1 ORDER BY 1;
 
--- Random batches receive the same verdicts as the equivalent single calls.
+-- Random batches, of two sorted runs of the same positions, receive the same verdicts as the equivalent single calls.
 SELECT setseed(0.19);
-CREATE TABLE drawn AS SELECT batch, n, floor(random() * 20 - 10)::bigint + batch AS "position" FROM generate_series(1, 50) AS batch, generate_series(1, 12) AS n;
+CREATE TABLE drawn AS
+    SELECT batch, row_number() OVER (PARTITION BY batch ORDER BY run, "position") AS n, "position"
+      FROM (SELECT batch, floor(random() * 20 - 10)::bigint + batch AS "position"
+              FROM generate_series(1, 50) AS batch, generate_series(1, 6)) AS p, generate_series(1, 2) AS run;
 CREATE TABLE decided (way text, batch int, n bigint, verdict text);
 DO $$
 DECLARE

@@ -1,10 +1,11 @@
 -- After the first read, replays write no WAL and assign no transaction ID. Other processes can write WAL at any time,
 -- so the test requires only one of several rounds to write none.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 INSERT INTO account VALUES (1, 1000);
 SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)) FROM generate_series(1, 200) AS n;
 SELECT count(*) FROM generate_series(1, 200) AS n, run_sql_once('s', 'test:v1', 'k' || n, '{}', 'SELECT 7');
-SELECT count(accept_message('s', 'k' || n)) FROM generate_series(1, 200) AS n;
+SELECT count(alone.accept_message('s', 'k' || n)) FROM generate_series(1, 200) AS n;
 CREATE PROCEDURE t.replays() LANGUAGE plpgsql AS $$
 DECLARE
     before pg_lsn;

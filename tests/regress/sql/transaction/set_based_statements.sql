@@ -1,14 +1,16 @@
 -- Calls inside statements that process many rows.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 CREATE TABLE staged (id text, status text, amount int8);
 CREATE TABLE booked (id text);
 INSERT INTO staged VALUES ('e1', 'settled', 60), ('e2', 'pending', 60);
 CREATE FUNCTION is_settled(status text) RETURNS bool LANGUAGE plpgsql AS $$BEGIN RETURN status = 'settled'; END$$;
 
 -- A scan evaluates its other conditions first, even one in PL/pgSQL, so a row that they reject is not recorded.
-PREPARE load AS INSERT INTO booked SELECT id FROM staged WHERE accept_message('load', id) AND is_settled(status);
+PREPARE load AS INSERT INTO booked SELECT id FROM staged
+ WHERE NOT (run_sql_once('load', 'load:v1', id, '1', 'SELECT 1')).replayed AND is_settled(status);
 EXECUTE load;
-SELECT message_id FROM accepted_message;
+SELECT request_key FROM idempotency_record;
 UPDATE staged SET status = 'settled';
 EXECUTE load;
 TABLE booked ORDER BY id;
@@ -49,7 +51,7 @@ SELECT a.code, a.message, a.hint FROM unnest(ARRAY[
 
 -- When one row fails, the error's context names the key that the caller passed.
 INSERT INTO account VALUES (1, 100);
-SELECT count(*) FROM staged, consume_once('s', md5(id)::uuid, 1, 1), accept_message('s', id, '1'),
+SELECT count(*) FROM staged, consume_once('s', md5(id)::uuid, 1, 1), alone.accept_message('s', id, '1'),
                      run_sql_once('s', 'run:v1', id, '1', 'SELECT 1'), begin_attempt('s', 'call:v1', id, '1');
 SELECT state FROM abandon_request('s', 'late:v1', 'e2');
 SELECT a.code, a.message, substring(a.context FROM 'idempotency scope [^\n]* key (?:"[^"]*"|null)') AS context
@@ -58,7 +60,7 @@ SELECT a.code, a.message, substring(a.context FROM 'idempotency scope [^\n]* key
     $$debit_once(1, 'same', CASE id WHEN 'e1' THEN 1 ELSE 2 END)$$,
     $$debit_once(1, NULLIF(id, 'e2'), 1)$$,
     $$consume_once('s', md5(id)::uuid, 1, CASE id WHEN 'e1' THEN 1 ELSE 2 END)$$,
-    $$accept_message('s', id, CASE id WHEN 'e1' THEN '1' ELSE '2' END::jsonb)$$,
+    $$alone.accept_message('s', id, CASE id WHEN 'e1' THEN '1' ELSE '2' END::jsonb)$$,
     $$run_sql_once('s', 'run:v1', id, CASE id WHEN 'e1' THEN '1' ELSE '2' END::jsonb, 'SELECT 1')$$,
     $$run_sql_once('s', 'late:v1', id, '1', 'SELECT 1')$$,
     $$begin_attempt('s', 'call:v1', id, CASE id WHEN 'e1' THEN '1' ELSE '2' END::jsonb)$$,

@@ -1,6 +1,7 @@
 -- idempotency_keys shows the records of all tables in one format. It agrees with find_request(), however each table
 -- encodes a record's state.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 \i tests/regress/helpers/effects.psql
 \pset null '-'
 INSERT INTO account VALUES (1, 1000);
@@ -11,7 +12,7 @@ SELECT debit_once(1, 'done', 100) IS NOT NULL AS debited;
 SELECT state FROM abandon_request('1', 'debit:v1', 'burnt');
 SELECT consume_once('s', '11111111-1111-4111-8111-111111111111', 1, 5, '{"n": 1}');
 SELECT consume_once('s', '22222222-2222-4222-8222-222222222222', 1, 5);
-SELECT accept_message('s', 'with', '{"n": 2}'), accept_message('s', 'without');
+SELECT alone.accept_message('s', 'with', '{"n": 2}'), alone.accept_message('s', 'without');
 SELECT state FROM abandon_request('s', 'accept:v1', 'burnt');
 SELECT state FROM run_once('s', 'pay:v1', 'done', '{"amount": 5}', 'pay(jsonb)', http_status => 201);
 SELECT state FROM run_once('s', 'pay:v1', 'refused', '{"amount": 5, "raise": "P0001"}', 'pay(jsonb)');

@@ -1,6 +1,7 @@
 -- verify_idempotency() reports invalid records, incomplete indexes and changes to the table definitions. Each query
 -- that it suggests runs, and returns the reported number of rows.
 \i tests/regress/helpers/start.psql
+\i tests/regress/helpers/alone.psql
 \pset null '-'
 CREATE FUNCTION t.verified() RETURNS TABLE (table_name text, problem text, rows bigint, shown text) LANGUAGE plpgsql AS $$
 DECLARE found record;
@@ -14,7 +15,7 @@ BEGIN
     END LOOP;
 END $$;
 INSERT INTO account VALUES (1, 1000);
-SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)), count(accept_message('s', 'm' || n, to_jsonb(n))) FROM generate_series(1, 100) AS n;
+SELECT count(debit_once(1, 'k' || n, 1)), count(consume_once('s', md5(n::text)::uuid, 1, 1)), count(alone.accept_message('s', 'm' || n, to_jsonb(n))) FROM generate_series(1, 100) AS n;
 SELECT configure_operation('accept:v1', '{"keep_request": "digest"}');
 SELECT accept_message('s', 'digest', '1');
 SELECT count(r.state) FROM generate_series(1, 100) AS n, run_sql_once('s', 'sql:v1', n::text, '1', 'SELECT 1') AS r;
