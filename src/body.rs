@@ -1,9 +1,11 @@
 //! Enforces the limits on a body, which is a request, response or message: its size as `jsonb` and as text, and its
-//! nesting depth. Also rejects NaN and infinite numbers.
+//! nesting depth. Also rejects NaN and infinite numbers, and JSON that was encoded twice.
 
+use crate::contract::Contract;
 use crate::error::{Error, Result};
+use crate::json::encoded;
 use crate::limits::{DEFAULT_BODY_BYTES, MAX_BODY_BYTES, MAX_BODY_LEVELS};
-use crate::pg::jsonb::text_size;
+use crate::pg::jsonb::{Node, text_size};
 use crate::value::Json;
 use core::fmt::Display;
 
@@ -12,6 +14,34 @@ use core::fmt::Display;
 pub fn check(what: impl Display, json: Json<'_>, limit: usize) -> Result<()> {
     let hint = "Pass a smaller value, or raise the limit with configure_operation().";
     check_body(what, json, limit, hint)
+}
+
+/// Like [`check`] for a request or message. Also rejects it if the contract's paths cannot apply to it.
+pub fn check_request(what: impl Display + Copy, json: Json<'_>, contract: &Contract) -> Result<()> {
+    check(what, json, contract.max_request_bytes)?;
+    require_decoded(what, json, contract.has_request_paths())
+}
+
+/// Like [`check_request`], for the response of work that the error rolls back.
+pub fn check_response(json: Json<'_>, contract: &Contract) -> Result<()> {
+    check_attempt_response(json, contract)?;
+    require_decoded(
+        "response",
+        json,
+        !contract.redacted_response_paths.is_empty(),
+    )
+}
+
+/// Accepts JSON that was encoded twice, because the provider has acted. `stored_response` redacts inside the string.
+pub fn check_attempt_response(json: Json<'_>, contract: &Contract) -> Result<()> {
+    check("response", json, contract.max_response_bytes)
+}
+
+fn require_decoded(what: impl Display, json: Json<'_>, has_paths: bool) -> Result<()> {
+    if has_paths && encoded::content(Node::from_json(json)).is_some() {
+        return Err(Error::encoded_twice(what));
+    }
+    Ok(())
 }
 
 /// Validates a body that is only compared with a stored one, as in a retry. The size limit is [`MAX_BODY_BYTES`]

@@ -4,6 +4,7 @@ use crate::attempt::change::{AttemptStore, Change, Decision, released_outcome, r
 use crate::attempt::checks;
 use crate::attempt::report::{AttemptReport, to_datum};
 use crate::attempt::state_machine::{AttemptState, ReconcileVerdict, Transition};
+use crate::body;
 use crate::error::{Error, Result};
 use crate::grant::Access;
 use crate::identity;
@@ -133,7 +134,7 @@ fn reconcile<'a>(
             attempts.require_durable(token)?; // Fails if this transaction began the attempt.
         }
         if let Some(response) = reconciliation.response {
-            arguments::check_response(&checked.contract, response)?;
+            body::check_attempt_response(response, &checked.contract)?;
         }
         if let Some(status) = reconciliation.http_status {
             arguments::require_final_status(&checked.contract, status, Error::transient_verdict)?;

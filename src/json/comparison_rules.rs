@@ -89,7 +89,7 @@ impl Comparison {
 
     /// Whether there are no ignored paths and no default values, so that requests are compared for plain equality.
     pub fn is_plain(&self) -> bool {
-        self.ignored.texts().is_empty() && self.defaults.is_none()
+        self.ignored.is_empty() && self.defaults.is_none()
     }
 
     /// Combines the current contract's rules (`self`) with the `recorded` rules of a record. The result has the current

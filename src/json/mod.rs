@@ -6,12 +6,13 @@ pub use path::Paths;
 pub use same_request::{RecordedComparison, RecordedRequest};
 pub use storage::StorageMode;
 pub use structures::{deserialize, serialize, with_member};
-pub use view::View;
+pub use view::{REDACTED, View};
 
 mod comparison_rules;
 mod defaults;
 mod differences;
 pub mod digest;
+pub mod encoded;
 mod path;
 mod same_request;
 pub mod storage;

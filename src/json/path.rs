@@ -73,6 +73,10 @@ pub struct Paths {
 }
 
 impl Paths {
+    pub fn is_empty(&self) -> bool {
+        self.texts.is_empty()
+    }
+
     /// The paths as they were written, in their original order.
     pub fn texts(&self) -> &[String] {
         &self.texts

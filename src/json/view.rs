@@ -11,7 +11,7 @@ use core::cmp::Ordering;
 use core::iter::{Enumerate, Peekable};
 
 /// The string that replaces a redacted value.
-const REDACTED: Node<'static> = Node::String(b"[redacted]");
+pub const REDACTED: Node<'static> = Node::String(b"[redacted]");
 
 /// Limits on the bytewise comparison, a fast path for equal containers. It is always tried in the outermost
 /// `BYTEWISE_LEVELS` nesting levels, and deeper only for containers of at most `BYTEWISE_BYTES` bytes. Trying it at

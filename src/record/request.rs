@@ -4,9 +4,10 @@
 //! A row has these columns, in order: `request`, `comparison`, `state`, `response`, `http_status`, `sqlstate`,
 //! `message`, `detail`, `hint`, `completed_at`, `attempt`, `lease_until`, `created_at`.
 
+use crate::body;
 use crate::contract::Contract;
 use crate::json::storage::StoredDigest;
-use crate::json::{Paths, StorageMode, View, digest, serialize, storage};
+use crate::json::{Paths, REDACTED, StorageMode, View, digest, encoded, serialize, storage};
 use crate::pg::jsonb::{self, Node};
 use crate::pg::memory::Memory;
 use crate::record::attempt::AttemptSummary;
@@ -214,7 +215,7 @@ pub fn stored_response<'a>(
 ) -> Option<Json<'a>> {
     match contract.keep_response {
         StorageMode::Whole => Some(response),
-        StorageMode::Redacted => Some(redact(memory, response, &contract.redacted_response_paths)),
+        StorageMode::Redacted => Some(redact_response(memory, contract, response)),
         StorageMode::Digest => {
             let sha256 = digest::compute(View::new(Node::from_json(response)), identity);
             Some(jsonb::copy(memory, &serialize(&StoredDigest { sha256 })))
@@ -226,6 +227,26 @@ pub fn stored_response<'a>(
 fn redact<'a>(memory: Memory<'a>, body: Json<'_>, paths: &Paths) -> Json<'a> {
     let view = View::redacted(Node::from_json(body), paths);
     jsonb::build(memory, |writer| view.write(writer))
+}
+
+/// An attempt's response may be a string that holds JSON text. The paths then apply to that text, and the result is
+/// such a string again. Text that is encoded further, or that `jsonb` cannot hold within the contract's limits, is
+/// redacted whole.
+fn redact_response<'a>(memory: Memory<'a>, contract: &Contract, response: Json<'_>) -> Json<'a> {
+    let paths = &contract.redacted_response_paths;
+    let Some(text) = encoded::content(Node::from_json(response)).filter(|_| !paths.is_empty())
+    else {
+        return redact(memory, response, paths);
+    };
+    let is_valid = |&json: &Json<'a>| body::check_attempt_response(json, contract).is_ok();
+    let build = |node| jsonb::build(memory, |writer| writer.value(node));
+    jsonb::text::parse(memory, text)
+        .filter(|&inner| Node::from_json(inner).container().is_some())
+        .map(|inner| redact(memory, inner, paths))
+        .filter(is_valid)
+        .map(|inner| build(Node::String(jsonb::text::print(memory, inner))))
+        .filter(is_valid)
+        .unwrap_or_else(|| build(REDACTED))
 }
 
 /// Returns the refusal as it is stored under the contract. Its message, detail and hint can contain response data, so

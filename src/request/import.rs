@@ -1,5 +1,6 @@
 //! The helper that the SQL function `import_requests` calls to validate and encode each imported request.
 
+use crate::body;
 use crate::error::{Error, INVALID_ARGUMENT, Result, TRANSIENT_STATUS};
 use crate::identity;
 use crate::once::{arguments, first_call};
@@ -62,7 +63,7 @@ fn check_and_encode<'a>(
     let http_status = arguments::check_http_status(http_status)?;
     arguments::require_final_status(contract, http_status, Error::transient_response)?;
     let response = identity::require("response", response)?;
-    arguments::check_response(contract, response)?;
+    body::check_response(response, contract)?;
     let response = record::stored_response(memory, contract, &checked.parts(), response);
     let (request, comparison) = match incoming.to_stored(memory, Some(contract)) {
         StoredRequest::Body {
