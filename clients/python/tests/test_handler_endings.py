@@ -337,7 +337,8 @@ def test_error_handler_of_django_cannot_turn_a_failed_commit_into_a_success(data
         DELETE FROM entry;
         CREATE TABLE over_quota (id integer);
         GRANT INSERT ON over_quota TO shop;
-        CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'over quota'; END $$;
+        CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog
+            AS $$ BEGIN RAISE 'over quota'; END $$;
         CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON over_quota INITIALLY DEFERRED
             FOR EACH ROW EXECUTE FUNCTION reject()""")
     monkeypatch.setattr(DjangoMiddleware, "ending", Ending("returns", 200, "303", Exception, "plain", "none"))
