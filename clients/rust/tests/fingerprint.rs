@@ -138,13 +138,14 @@ async fn forms_are_canonical() {
 }
 
 #[test]
-fn large_body_is_hashed_on_another_thread() {
+fn large_body_or_password_is_hashed_on_another_thread() {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     let _context = runtime.enter();
     let (_sender, receiver) = std::sync::mpsc::channel::<()>();
     runtime.spawn_blocking(move || receiver.recv());
     assert!(digest(JSON, vec![b'1'; 1000]).now_or_never().is_some());
     assert!(digest(JSON, vec![b'1'; 100_000]).now_or_never().is_none());
+    assert!(digest(JSON, r#"{"password": "tulip7"}"#).now_or_never().is_none());
 }
 
 /// A media type, and the start, repeated unit and end of a body.

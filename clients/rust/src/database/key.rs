@@ -65,6 +65,8 @@ pub struct Key {
     pub(crate) operation: String,
     pub(crate) key: String,
     pub(crate) lease: Duration,
+    /// True if a route's request has a password, which its response may quote.
+    pub(crate) has_password: bool,
     pub(crate) options: Options,
 }
 
@@ -81,6 +83,7 @@ impl Key {
             operation: operation.into(),
             key: key.to_string(),
             lease: DEFAULT_LEASE,
+            has_password: false,
             options: Options::default(),
         }
     }

@@ -45,12 +45,13 @@ pub(crate) async fn identify(
         observer.begin(key.as_ref().ok());
     }
     let identity = async {
-        let key = key.map_err(Error::into_response)?;
+        let mut key = key.map_err(Error::into_response)?;
         request.extensions.insert(HeldScope(key.scope.clone()));
         let body = upload.read(request).await?;
-        let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref()).await;
-        let encoded = fingerprint.and_then(|fingerprint| json::encode_request(&fingerprint));
-        Ok(Identity::Keyed(key, encoded.map_err(Error::into_response)?))
+        let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref(), &key.scope, &key.key);
+        let fingerprint = fingerprint.await.map_err(Error::into_response)?;
+        key.has_password = fingerprint.has_password();
+        Ok(Identity::Keyed(key, json::encode_request(&fingerprint).map_err(Error::into_response)?))
     };
     identity.await.inspect_err(|error: &Response| observer.set_by_status(error.status(), RequestOutcome::Rejected))
 }

@@ -19,7 +19,7 @@ use super::fingerprint::Secret;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
-use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Mistake, Options, checks};
+use crate::database::{DEFAULT_LEASE, DerivedPool, Error, Key, Mistake, Options, checks};
 
 pub(crate) const DEFAULT_OPERATION: &str = "http:v1";
 pub(crate) const DEFAULT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -103,10 +103,10 @@ impl Config {
     }
 
     /// Returns false if the 410 marker is stored in place of a response with this status.
-    pub fn stores_body(&self, status: StatusCode) -> bool {
-        // A validation error can quote the password that the secret protects.
+    pub fn stores_body(&self, key: &Key, status: StatusCode) -> bool {
+        // A validation error can quote the request's password, or whatever the secret protects.
         let may_quote = matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY);
-        self.store_body && !(may_quote && self.fingerprint_secret.is_some())
+        self.store_body && !(may_quote && (key.has_password || self.fingerprint_secret.is_some()))
     }
 
     pub fn observer(&self) -> Observer {

@@ -1,17 +1,17 @@
-//! The option `fingerprint_secret`. The shared cases cover its digests, and the conformance suite a change of secret.
+//! Passwords and `fingerprint_secret`. The shared cases cover the digests, and the conformance suite a change of secret.
 
 use axum::body::Body;
-use axum::http::{Request, request::Builder};
-use axum::{Router, routing::post};
+use axum::http::{StatusCode, request::Builder};
+use axum::{Json, Router, routing::post};
 use pg_idempotency::Error;
-use pg_idempotency::axum::{IdempotencyLayer, Keyed, Mode, Tx};
+use pg_idempotency::axum::{Commit, IdempotencyLayer, Keyed, Mode, Tx};
 use serde_json::Value;
 use sqlx::PgPool;
 use sqlx::postgres::PgConnectOptions;
 use tower_layer::Layer;
 
 use crate::cases::{cases, text};
-use crate::support::{Database, Log, app, keyed, send_body};
+use crate::support::{Database, app, keyed, send_body};
 
 const SIGN_UP: &str = r#"{"password": "tulip7"}"#;
 
@@ -50,36 +50,58 @@ fn request(case: &Value) -> (Builder, String) {
     }
 }
 
+fn echo_fingerprint() -> Router {
+    Router::new().route("/", post(async |request: Keyed<Body>| Json(request.fingerprint)))
+}
+
 #[tokio::test]
-async fn only_a_password_needs_a_secret() {
-    let plain = Router::new().route("/", post(async |_: Keyed<Body>| {}));
-    let with_secret = plain.clone().route_layer(layer().fingerprint_secret("secret").unwrap());
+async fn only_a_password_without_a_secret_gets_a_slow_digest() {
+    let with_secret = echo_fingerprint().route_layer(layer().fingerprint_secret("secret").unwrap());
     for case in cases("passwords") {
-        let status = async |app| {
+        let is_slow = async |app: &Router| {
             let (request, body) = request(&case);
-            send_body(app, request, body).await.status
+            let response = send_body(app, request, body).await;
+            assert_eq!(response.status, 200, "{case}");
+            String::from_utf8_lossy(&response.body).contains("scrypt:")
         };
-        assert_eq!(status(&plain).await, if case["needs_secret"] == true { 500 } else { 200 }, "{case}");
-        assert_eq!(status(&with_secret).await, 200, "{case}");
+        assert_eq!(is_slow(&echo_fingerprint()).await, case["has_password"], "{case}");
+        assert!(!is_slow(&with_secret).await, "{case}");
     }
 }
 
 #[tokio::test]
-async fn password_without_a_secret_fails_before_the_handler_and_the_record() {
-    let database = Database::new(1).await;
-    for mode in [Mode::Transaction, Mode::Attempt] {
-        let (app, (log, _guard)) = (app(async |_: Tx| {}, database.layer().mode(mode)), Log::capture());
-        assert_eq!(send_body(&app, json(keyed("k")), SIGN_UP).await.problem(), (500, "configuration".into()));
-        assert_eq!([log.count("set fingerprint_secret"), log.count("tulip7")], [1, 0], "{mode:?}");
-    }
-    assert_eq!(database.text("SELECT count(*) FROM idempotency.idempotency_record").await, "0");
+async fn keyed_salts_a_slow_digest_with_the_key() {
+    let fingerprint = async |key| send_body(&echo_fingerprint(), json(keyed(key)), SIGN_UP).await.body;
+    let first = fingerprint("k").await;
+    assert_eq!(first, fingerprint("k").await);
+    assert_ne!(first, fingerprint("other").await);
 }
 
 #[tokio::test]
-async fn password_without_a_key_needs_no_secret() {
+async fn request_with_a_password_is_compared_and_replayed() {
     let database = Database::new(1).await;
     for mode in [Mode::Transaction, Mode::Attempt] {
         let app = app(async |_: Tx| {}, database.layer().mode(mode));
-        assert_eq!(send_body(&app, json(Request::post("/")), SIGN_UP).await.status, 200, "{mode:?}");
+        let send = async |body| send_body(&app, json(keyed(mode.as_str())), body).await;
+        assert_eq!(send(SIGN_UP).await.status, 200, "{mode:?}");
+        assert!(send(SIGN_UP).await.replayed, "{mode:?}");
+        assert_eq!(send(r#"{"password": "tulip8"}"#).await.problem(), (422, "request_mismatch".into()), "{mode:?}");
+    }
+}
+
+#[tokio::test]
+async fn validation_error_is_stored_only_without_a_password() {
+    let database = Database::new(1).await;
+    let cases = [(SIGN_UP, 400, 410), (SIGN_UP, 422, 410), (SIGN_UP, 403, 403), (r#"{"name": "tulip7"}"#, 422, 422)];
+    for mode in [Mode::Transaction, Mode::Attempt] {
+        for (index, (body, status, retry_status)) in cases.into_iter().enumerate() {
+            let quote = async move |_: Tx, body: String| (StatusCode::from_u16(status).unwrap(), Commit, body);
+            let (app, key) = (app(quote, database.layer().mode(mode)), format!("{mode:?} {index}"));
+            let first = send_body(&app, json(keyed(&key)), body).await;
+            assert_eq!((first.status, &first.body[..]), (status, body.as_bytes()), "{key}");
+            let retry = send_body(&app, json(keyed(&key)), body).await;
+            assert_eq!(retry.status, retry_status, "{key}");
+            assert!(retry.replayed, "{key}");
+        }
     }
 }

@@ -4,6 +4,7 @@ mod form;
 mod json;
 mod multipart;
 mod password;
+mod slow;
 
 use axum::body::Bytes;
 use axum::extract::OriginalUri;
@@ -60,67 +61,90 @@ impl PartialEq for Secret {
     }
 }
 
+/// The digest of a query or a body, before a secret or scrypt is applied.
+struct Plain {
+    digest: String,
+    has_password: bool,
+}
+
 impl Fingerprint {
-    pub(crate) async fn new(request: &Parts, bytes: Bytes, secret: Option<&Secret>) -> Result<Self, Error> {
+    /// `scope` and `key` are the salt of a slow digest.
+    pub(crate) async fn new(
+        request: &Parts,
+        bytes: Bytes,
+        secret: Option<&Secret>,
+        scope: &str,
+        key: &str,
+    ) -> Result<Self, Error> {
         // A nested router sees only the rest of the path.
         let uri = request.extensions.get().map_or(&request.uri, |OriginalUri(uri)| uri);
-        let (query, is_plain) = (uri.query().unwrap_or_default().as_bytes(), secret.is_none());
-        reject_password(is_plain && password::in_form(query))?;
+        let (query, search) = (uri.query().unwrap_or_default().as_bytes(), secret.is_none());
+        let query =
+            Plain { digest: label("form", form::digest(query)), has_password: search && password::in_form(query) };
         // A compressed body is compared as it was sent.
         let content_type = content_type(&request.headers).filter(|_| encoding::codings(&request.headers).is_empty());
         let body = if bytes.len() <= MAX_INLINE_BYTES {
-            body_digest(content_type.unwrap_or_default(), bytes, is_plain)
+            body_digest(content_type.unwrap_or_default(), bytes, search)?
         } else {
             let content_type = content_type.unwrap_or_default().to_owned();
-            // Waiting for Tokio's blocking pool is safe only because this request has no transaction yet. Otherwise,
-            // requests that wait for its locks could occupy every thread of that pool, which would be a deadlock.
-            let computed = tokio::task::spawn_blocking(move || body_digest(&content_type, bytes, is_plain)).await;
-            computed.map_err(|it| Error::Unavailable(Detail::caused("a background computation was interrupted", it)))?
+            in_background(move || body_digest(&content_type, bytes, search)).await??
         };
-        let mut fingerprint = Self {
+        Ok(Self {
             method: request.method.to_string(),
             path: form::escape(percent_decode(uri.path().as_bytes())).map(char::from).collect(),
-            query: label("form", form::digest(query)),
-            body: body?,
-        };
-        if let Some(secret) = secret {
-            fingerprint.query = secret.sign(&fingerprint.query);
-            fingerprint.body = secret.sign(&fingerprint.body);
-        }
-        Ok(fingerprint)
+            query: query.protect(secret, scope, key).await?,
+            body: body.protect(secret, scope, key).await?,
+        })
+    }
+
+    /// Always false with a secret, which needs no search for passwords.
+    pub(crate) fn has_password(&self) -> bool {
+        slow::is_slow(&self.query) || slow::is_slow(&self.body)
     }
 }
 
-/// `is_plain` says that no secret will protect the digest.
-fn body_digest(content_type: &str, body: Bytes, is_plain: bool) -> Result<String, Error> {
+impl Plain {
+    /// Returns the digest to store.
+    async fn protect(self, secret: Option<&Secret>, scope: &str, key: &str) -> Result<String, Error> {
+        match secret {
+            Some(secret) => Ok(secret.sign(&self.digest)),
+            None if self.has_password => slow::digest(self.digest, scope, key).await,
+            None => Ok(self.digest),
+        }
+    }
+}
+
+/// Runs `work` in Tokio's blocking pool. Waiting for that pool is safe only because the request has no transaction yet.
+/// Otherwise, requests that wait for its locks could occupy every thread of the pool, which would be a deadlock.
+async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    let interrupted = |error| Error::Unavailable(Detail::caused("a background computation was interrupted", error));
+    tokio::task::spawn_blocking(work).await.map_err(interrupted)
+}
+
+/// Looks for a password only if `search` is true.
+fn body_digest(content_type: &str, body: Bytes, search: bool) -> Result<Plain, Error> {
     let media = media_type(content_type);
     if media == "multipart/form-data" {
         let (hash, has_password) = multipart::digest(content_type, body)?;
-        reject_password(is_plain && has_password)?;
-        return Ok(label("multipart", hash));
+        return Ok(Plain { digest: label("multipart", hash), has_password: search && has_password });
     }
     let is_form = media == "application/x-www-form-urlencoded";
     let is_json = media == "application/json" || media.ends_with("+json");
     // fetch() sends a string as text/plain.
     let may_be_json = is_json || media == "text/plain";
-    reject_password(is_plain && (is_form && password::in_form(&body) || may_be_json && password::in_json(&body)))?;
+    let has_password = search && (is_form && password::in_form(&body) || may_be_json && password::in_json(&body));
     let parsed = body.len() <= MAX_PARSED_BYTES;
-    if parsed && is_form {
-        Ok(label("form", form::digest(&body)))
+    let digest = if parsed && is_form {
+        label("form", form::digest(&body))
     } else if parsed
         && is_json
         && let Some(hash) = json::digest(&body)
     {
-        Ok(label("json", hash))
+        label("json", hash)
     } else {
-        Ok(label("bytes", Sha256::new_with_prefix(&body)))
-    }
-}
-
-fn reject_password(is_exposed: bool) -> Result<(), Error> {
-    let message = "the request has a password, which could be guessed from its stored digest; set fingerprint_secret \
-        on the route's IdempotencyLayer. See stored-format.md#fingerprint-secret in the manual.";
-    if is_exposed { Err(Error::configuration(message)) } else { Ok(()) }
+        label("bytes", Sha256::new_with_prefix(&body))
+    };
+    Ok(Plain { digest, has_password })
 }
 
 fn label(kind: &str, hash: Sha256) -> String {

@@ -1,4 +1,5 @@
 //! Finds a password in a request. Without a secret, its digest would let a reader of the tables test guesses.
+//! These rules select the slow digest, so a change would make retries mismatch.
 
 use std::borrow::Cow;
 
