@@ -15,6 +15,9 @@ use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
 use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks, claim_slot, json};
 
+const AFTER_VERDICT: &str = "someone else has finished the attempt more than one lease after this run began, so \
+    record was rolled back; a retry gets the stored response";
+
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
 pub struct Attempt {
@@ -83,9 +86,11 @@ impl<E: Into<BoxError>> From<E> for Failure {
 ///
 /// `record` runs in the transaction that stores the response, unless the response is a refusal. The lease is renewed
 /// on the same task while `call` runs, so `call` must not block its thread. If connections were closed during the call,
-/// the response is stored on a new one; `record` runs at most once. It can run after a recovery or a webhook has
-/// completed the attempt and written the same rows, so insert them with `ON CONFLICT DO NOTHING`. Such a run logs a
-/// warning.
+/// the response is stored on a new one; `record` runs at most once.
+///
+/// `record` can run after a webhook has completed the attempt and written the same rows, so insert them with
+/// `ON CONFLICT DO NOTHING`. Such a run logs a warning. If anyone else has finished the attempt more than one lease
+/// after this run began, as a recovery does, the writes of `record` are rolled back, and the call fails.
 ///
 /// A NUL or a lone surrogate in the response is stored and returned as U+FFFD. `record` receives the original.
 ///
@@ -103,6 +108,7 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// | [`Error::InProgress`], [`Error::OutcomeUnknown`], [`Error::RequestMismatch`] | `call` did not run; see [`Error::retry_after`] |
 /// | [`Error::InTransaction`] | The task is inside `once`, `consume` or a handler that took `Tx`; `call` did not run |
 /// | [`Error::NotPerformed`] | `call` returned [`Failure::not_performed`], and the attempt was released |
+/// | [`Error::WrongState`] | Someone else has finished the attempt, and `record` was rolled back; a retry gets the stored response |
 /// | [`Error::ResponseNotStored`] | `call` or `record` failed otherwise; its error is the source |
 ///
 /// If `call` has returned a response, the error says that the provider was called, and has it as [`Error::response`].
@@ -271,8 +277,15 @@ async fn complete<T: DeserializeOwned>(
         // No `guard_record_callback`: its query would keep `record` from choosing an isolation level.
         record(transaction.connection(), &response).await.map_err(failed)?;
         transaction.verify_and_reset().await?;
-        let finish = statements::finish(&worker.key, OUTCOME, encoded, Some(&worker.token));
-        statements::outcome(&finish.fetch_one(transaction.connection()).await?)
+        let columns = format!("{OUTCOME}, pg_catalog.date_part('epoch', completed_at) AS finished_at");
+        let finish = statements::finish(&worker.key, &columns, encoded, Some(&worker.token));
+        let row = finish.fetch_one(transaction.connection()).await?;
+        // A `record` that writes nothing stands for none, and cannot double any rows.
+        if worker.may_follow_verdict(&row)? && transaction.has_written().await? {
+            worker.running.set_open(false);
+            return Err(Error::WrongState(Detail::new(AFTER_VERDICT)));
+        }
+        statements::outcome(&row)
     }
     .await;
     let outcome = transaction.end(result).await?;

@@ -19,6 +19,7 @@ mod faults;
 mod framing;
 mod handler_ends;
 mod install;
+mod late_record;
 mod layer;
 mod manual;
 mod names;
