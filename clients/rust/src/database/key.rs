@@ -76,7 +76,7 @@ impl Key {
     ///
     /// A scope or key such as `undefined` or `None` comes from a missing value, and the call fails with
     /// [`Configuration`](crate::Error). If it only ends in such a word, as `feature/null` does, the replay fails instead,
-    /// but for a key only if the request is `()` or `None`.
+    /// except that a key may end in `null` or `NaN` if the request is neither `()` nor `None`.
     pub fn new(scope: impl Display, operation: impl Into<String>, key: impl Display) -> Self {
         Self {
             scope: scope.to_string(),
@@ -103,10 +103,10 @@ impl Key {
         names::check("key", &self.key)
     }
 
-    /// Fails if the stored outcome may be that of an unrelated call. `request` is JSON.
+    /// For `once` and `attempt`: fails if the stored outcome may be that of an unrelated call. `request` is JSON.
     pub(crate) fn check_replay(&self, request: &str) -> Result<(), Error> {
         names::check_repeated_scope(&self.scope)?;
-        names::check_repeated("key", &self.key, request)
+        names::check_repeated_own_key(&self.key, request)
     }
 }
 
@@ -121,7 +121,8 @@ pub struct Message {
 
 impl Message {
     /// `subscriber` names one handler, and `id` is the same on every delivery. Each has 1 to 255 bytes.
-    /// An `id` from a missing value is rejected like a [key](Key::new).
+    /// An `id` from a missing value is rejected like a [key](Key::new). If it only ends in such a word, a duplicate
+    /// fails only if its content is `()` or `None`.
     pub fn new(subscriber: impl Into<String>, id: impl Display) -> Self {
         Self { subscriber: subscriber.into(), id: id.to_string(), options: Options::default() }
     }

@@ -5,6 +5,7 @@ use super::errors::Error;
 use super::troubleshooting::Mistake;
 
 const CHECK: &str = "check that the value from which it is built is not missing";
+const APPEND: &str = "append a character to them";
 
 /// Returns the missing value in a name that is certainly a mistake.
 pub(crate) fn missing(name: &str) -> Option<&'static str> {
@@ -32,12 +33,21 @@ pub(crate) fn check(argument: &str, name: &str) -> Result<(), Error> {
 
 /// Rejects a replay in a doubtful scope, even for an equal request, because two users can send the same one.
 pub(crate) fn check_repeated_scope(scope: &str) -> Result<(), Error> {
-    reject_doubtful("scope", scope, "append a character to them")
+    reject_doubtful("scope", scope, APPEND)
 }
 
 /// Rejects the repetition of a doubtful key or message ID, unless the database has compared its JSON `content`.
 pub(crate) fn check_repeated(argument: &str, name: &str, content: &str) -> Result<(), Error> {
     if content == "null" { reject_doubtful(argument, name, "pass the request or message") } else { Ok(()) }
+}
+
+/// Like [`check_repeated`], for a key that the application has built. Equal requests do not excuse `undefined` or
+/// `None`, which no real key ends in, because two orders can have the same amount.
+pub(crate) fn check_repeated_own_key(key: &str, request: &str) -> Result<(), Error> {
+    match doubtful(key) {
+        Some("undefined" | "None") => reject_doubtful("key", key, APPEND),
+        _ => check_repeated("key", key, request),
+    }
 }
 
 fn reject_doubtful(argument: &str, name: &str, remedy: &str) -> Result<(), Error> {

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::database::transaction::{IN_TRANSACTION, Transaction};
-use crate::database::{Error, Key, Mistake, statements};
+use crate::database::{Error, Key, Mistake, names, statements};
 use crate::http::identity::{self, Identity};
 use crate::http::{Config, IsolationLevel, Mode, Observer, RequestOutcome, Upload, stored};
 
@@ -137,7 +137,7 @@ impl Slot {
         let mut key = None;
         if let Identity::Keyed(reserved, fingerprint) = identity {
             if let Some(row) = statements::reserve(&mut transaction, &reserved, &fingerprint).await? {
-                transaction.end(reserved.check_replay(&fingerprint)).await?;
+                transaction.end(names::check_repeated_scope(&reserved.scope)).await?;
                 return stored::replay(row, &request.headers, config.max_response_bytes).await.map(State::Replayed);
             }
             key = Some(reserved);

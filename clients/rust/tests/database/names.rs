@@ -38,7 +38,10 @@ fn names(doubtful: Call) -> Vec<(String, [Call; 2])> {
 
 async fn check_keys(key: impl Fn(&str, &str) -> Key, request: Option<i32>, doubtful: Call) {
     let Database { pool, .. } = &Database::new(1).await;
-    for (name, expected) in names(doubtful) {
+    for ((name, mut expected), case) in names(doubtful).into_iter().zip(cases("names")) {
+        if case["key"] == "unrepeatable" {
+            expected = [Ran, Rejected];
+        }
         let work = async || once(pool, key("once:v1", &name), &request, async |_| Ok::<_, Error>(())).await;
         assert_eq!(twice(async || Ok(work().await?.replayed)).await, expected, "once: {name}");
         let call = async || attempt(pool, key("call:v1", &name), &request, async |_| Ok(()), async |_, _| Ok(())).await;
@@ -60,7 +63,7 @@ async fn doubtful_key_without_a_request_is_not_replayed() {
 }
 
 #[tokio::test]
-async fn doubtful_key_with_an_equal_request_is_replayed() {
+async fn doubtful_key_with_an_equal_request_is_replayed_unless_unrepeatable() {
     check_keys(|operation, name| Key::new("ada", operation, name), Some(1), Replayed).await;
 }
 
