@@ -46,8 +46,11 @@ impl IntoResponse for Error {
 /// Returns the problem+json body for an error. For a 5xx status, it hides the cause from the client.
 pub(crate) fn problem(error: &Error) -> String {
     let status = status_code(error.http_status());
-    if status.is_server_error() {
+    if status == StatusCode::SERVICE_UNAVAILABLE {
         body(status, error, "the server could not complete the request; retry with the same key")
+    } else if status.is_server_error() {
+        // These come from the application's code or configuration, so a retry would normally fail again.
+        body(status, error, "the server could not complete the request")
     } else {
         body(status, error, &format!("{error}{}", differing_parts(error).unwrap_or_default()))
     }

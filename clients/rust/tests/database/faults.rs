@@ -240,3 +240,16 @@ async fn callers_connection_and_transaction_stay_usable() {
     assert!(once(&mut connection, key("k"), &(), async |tx| insert(tx, "row").await).await.is_err());
     assert!(insert(&mut connection, "row").await.is_err());
 }
+
+#[tokio::test]
+async fn only_a_temporary_failure_advises_a_retry() {
+    let detail = async |app, status| {
+        let response = send(&app, keyed("k")).await;
+        assert_eq!(response.status, status);
+        String::from_utf8_lossy(&response.body).into_owned()
+    };
+    let without_layer = axum::Router::new().fallback(async |_: Tx| {});
+    assert!(!detail(without_layer, 500).await.contains("retry"));
+    let timed_out = axum::Router::new().fallback(async || pg_idempotency::Error::from(sqlx::Error::PoolTimedOut));
+    assert!(detail(timed_out, 503).await.contains("retry with the same key"));
+}
