@@ -13,7 +13,7 @@ use super::claim::{self, Claim};
 use super::finish::Reports;
 use super::recorder::{Phase, Progress, Run};
 use crate::core::lease::Worker;
-use crate::database::{Detail, Error, Key, Mistake};
+use crate::database::{Detail, Error, Key, Mistake, close_lost_connections};
 use crate::http::identity::{self, IGNORED_KEY, Identity};
 use crate::http::{Config, Observer, RequestOutcome, Upload, problem, stored};
 
@@ -64,6 +64,8 @@ async fn claim_key(
     let interrupted = |error| Error::Unavailable(Detail::caused("the claim of the key was interrupted", error));
     match claim.await.map_err(interrupted)?? {
         Claim::Acquired(attempt) => {
+            // After a restart of the database, the handler would otherwise fail, and leave the key unknown.
+            close_lost_connections(&config.pool).await;
             request.extensions.insert(attempt.clone());
             progress.attempt.get_or_init(|| attempt.clone());
             progress.set(Phase::Running);

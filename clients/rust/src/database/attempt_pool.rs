@@ -5,7 +5,7 @@ use std::ptr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use futures_util::future::{Either, select};
-use sqlx::PgPool;
+use sqlx::{Connection, PgPool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
@@ -38,6 +38,22 @@ impl DerivedPool {
         pool.set_connect_options(settings);
         pool.clone()
     }
+}
+
+/// Closes the idle connections that the server has closed, unless the pool tests each connection itself. The pool hands
+/// out the longest idle connection first, so the first one that responds ends the search.
+pub(crate) async fn close_lost_connections(pool: &PgPool) {
+    if pool.options().get_test_before_acquire() {
+        return;
+    }
+    let search = async {
+        while let Some(mut connection) = pool.try_acquire()
+            && connection.ping().await.is_err()
+        {
+            drop(connection.detach());
+        }
+    };
+    let _ = timeout(pool.options().get_acquire_timeout(), search).await;
 }
 
 /// The claim slots of the pools that have running claims, by the address of each pool's options, which its clones share.

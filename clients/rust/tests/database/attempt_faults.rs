@@ -1,11 +1,12 @@
-//! The function `attempt` with a busy pool, a lost connection or a concurrent call.
+//! Attempts with a busy pool, a lost connection or a concurrent call.
 
 use std::time::Duration;
 
+use pg_idempotency::axum::{IdempotencyLayer, Mode};
 use pg_idempotency::{Attempt, Error, attempt};
 use sqlx::Executor;
 
-use crate::support::{Database, insert, key};
+use crate::support::{Database, app, insert, key, keyed, send};
 
 #[tokio::test]
 async fn busy_pool_and_concurrent_call() {
@@ -62,5 +63,25 @@ async fn response_survives_a_lost_connection() {
             (database.settled("order:v1", name).await, database.take_orders().await),
             ("unknown".into(), vec![])
         );
+    }
+}
+
+#[tokio::test]
+async fn handler_gets_no_connection_from_before_a_restart() {
+    let database = Database::new(3).await;
+    for is_tested in [true, false] {
+        let pool = database.pool.options().clone().test_before_acquire(is_tested);
+        let pool = pool.connect_lazy_with((*database.pool.connect_options()).clone());
+        drop(futures_util::future::try_join_all([pool.acquire(), pool.acquire(), pool.acquire()]).await.unwrap());
+        while pool.num_idle() < 3 {
+            database.observer.execute("SELECT").await.unwrap();
+        }
+        let others = "FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'app'";
+        database.text(&format!("SELECT count(pg_terminate_backend(pid)) {others}")).await;
+        database.until(&format!("SELECT count(*) {others}"), "0").await;
+
+        let layer = IdempotencyLayer::new(pool.clone(), |_| "ada").mode(Mode::Attempt);
+        let handler = async move || insert(&mut *pool.acquire().await?, "lamp").await.map(drop);
+        assert_eq!(send(&app(handler, layer), keyed(is_tested)).await.status, 200, "{is_tested}");
     }
 }
