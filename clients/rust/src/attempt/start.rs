@@ -15,11 +15,11 @@ use super::recorder::{Phase, Progress, Run};
 use crate::core::lease::Worker;
 use crate::database::{Detail, Error, Key, Mistake, close_lost_connections};
 use crate::http::identity::{self, IGNORED_KEY, Identity};
-use crate::http::{Config, Observer, RequestOutcome, Upload, problem, stored};
+use crate::http::{Config, InnerLayers, Observer, RequestOutcome, Upload, problem, stored};
 
 /// Claims the request's key, if it has one. An error is the response to send instead of running the handler.
 pub(crate) async fn start(config: &Arc<Config>, request: &mut Parts, upload: &Upload) -> Result<Option<Run>, Response> {
-    let observer = config.observer();
+    let observer = Observer::new(config, &InnerLayers::of(request));
     match identity::identify(config, request, upload, &observer).await? {
         Identity::NoKey => Ok(None),
         Identity::Ignored => {
@@ -54,8 +54,14 @@ async fn claim_key(
     let ((recorded_sender, recorded), progress) = (oneshot::channel(), Arc::new(Progress::default()));
     captured.register(Channels { progress: progress.clone(), status: status_sender, recorded });
 
-    let reports =
-        Reports { progress: progress.clone(), handler, status, observer: observer.clone(), recorded: recorded_sender };
+    let reports = Reports {
+        progress: progress.clone(),
+        handler,
+        status,
+        inner: InnerLayers::of(request),
+        observer: observer.clone(),
+        recorded: recorded_sender,
+    };
     key.options.scope_setting.clone_from(&config.scope_setting);
     let pool = config.attempt_pool.clone().unwrap_or_else(|| config.derived_pool.get(&config.pool));
     // Created before the task is spawned, so that `drain_attempts` cannot miss the run.

@@ -7,7 +7,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use tracing::Span;
 
+use super::inner_layers::InnerLayers;
 use super::mode::Mode;
+use super::options::Config;
 use super::problem::FinalUnknown;
 use super::status::{is_fault, status_code};
 use super::stored::Marker;
@@ -89,14 +91,13 @@ impl RequestOutcome {
 }
 
 /// Collects a request's event. Dropping the last clone calls `on_outcome`, so it is called exactly once, even after a
-/// panic or a cancellation. It is empty if the layer has no such callback.
+/// panic or a cancellation.
 #[derive(Clone, Default)]
 pub(crate) struct Observer(Option<Arc<Pending>>);
 
 struct Pending {
-    callback: Arc<OutcomeCallback>,
-    operation: String,
-    mode: Mode,
+    config: Arc<Config>,
+    inner: InnerLayers,
     span: Span,
     state: Mutex<State>,
 }
@@ -110,11 +111,9 @@ struct State {
 }
 
 impl Observer {
-    pub fn new(callback: Option<&Arc<OutcomeCallback>>, operation: &str, mode: Mode) -> Self {
-        Self(callback.cloned().map(|callback| {
-            let (operation, span) = (operation.into(), Span::current());
-            Arc::new(Pending { callback, operation, mode, span, state: Mutex::default() })
-        }))
+    pub fn new(config: &Arc<Config>, inner: &InnerLayers) -> Self {
+        let (config, inner) = (Arc::clone(config), inner.clone());
+        Self(Some(Arc::new(Pending { config, inner, span: Span::current(), state: Mutex::default() })))
     }
 
     /// Makes the event due. `key` is `None` if it is invalid.
@@ -142,15 +141,19 @@ impl Observer {
 impl Drop for Pending {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if !state.is_due {
+        let callbacks = self.inner.functions(&self.config, |config| config.on_outcome.as_ref());
+        if !state.is_due || callbacks.is_empty() {
             return;
         }
         let (scope, key) = state.key.take().map(|key| (key.scope, key.key)).unzip();
         let outcome = state.outcome.unwrap_or(RequestOutcome::Failed);
-        let event = OutcomeEvent { outcome, operation: self.operation.clone(), scope, key, mode: self.mode };
+        let event =
+            OutcomeEvent { outcome, operation: self.config.operation.clone(), scope, key, mode: self.config.mode };
         let _entered = self.span.enter();
-        if catch_unwind(AssertUnwindSafe(|| (self.callback)(&event))).is_err() {
-            tracing::error!("on_outcome panicked; the request is not affected");
+        for callback in callbacks {
+            if catch_unwind(AssertUnwindSafe(|| callback(&event))).is_err() {
+                tracing::error!("on_outcome panicked; the request is not affected");
+            }
         }
     }
 }

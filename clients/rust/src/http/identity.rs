@@ -5,8 +5,8 @@ use axum::response::{IntoResponse, Response};
 
 use super::events::{Observer, RequestOutcome};
 use super::fingerprint::Fingerprint;
+use super::inner_layers;
 use super::key::KeyRequired;
-use super::nested_scope::{self, HeldScope};
 use super::options::Config;
 use super::upload::Upload;
 use crate::database::{Error, Key, Mistake, json};
@@ -46,7 +46,7 @@ pub(crate) async fn identify(
     }
     let identity = async {
         let mut key = key.map_err(Error::into_response)?;
-        request.extensions.insert(HeldScope(key.scope.clone()));
+        inner_layers::hold(config, &key, request).map_err(Error::into_response)?;
         let body = upload.read(request).await?;
         let fingerprint = Fingerprint::new(request, body, config.fingerprint_secret.as_ref(), &key.scope, &key.key);
         let fingerprint = fingerprint.await.map_err(Error::into_response)?;
@@ -63,7 +63,7 @@ pub(crate) fn scope(config: &Config, request: &Parts) -> Result<Option<String>, 
     if own.is_none() && (config.required || config.scope_setting.is_some()) {
         return Err(conflict());
     }
-    match nested_scope::resolve(own, request)? {
+    match inner_layers::resolve(own, request)? {
         None if request.extensions.get::<KeyRequired>().is_some() => Err(conflict()),
         scope => Ok(scope),
     }

@@ -14,8 +14,9 @@ use axum::http::{Response, StatusCode, response};
 use sqlx::PgPool;
 
 use super::encoding;
-use super::events::{Observer, OutcomeCallback};
+use super::events::OutcomeCallback;
 use super::fingerprint::Secret;
+use super::inner_layers::InnerLayers;
 use super::key::KeySource;
 use super::mode::Mode;
 use super::scope::Scope;
@@ -52,6 +53,8 @@ pub(crate) struct Config {
     pub attempt_timeout: Duration,
     pub attempt_pool: Option<PgPool>,
     pub derived_pool: DerivedPool,
+    /// The names of the options that the application has set, even if to their defaults.
+    pub explicit: HashSet<&'static str>,
     /// True from a claim that a read-only server has rejected until one that acquires its key.
     pub has_rejected_claim: Arc<AtomicBool>,
     /// The warnings that have been logged, with their routes.
@@ -84,6 +87,7 @@ impl Config {
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             attempt_pool: None,
             derived_pool: DerivedPool::default(),
+            explicit: HashSet::new(),
             has_rejected_claim: Arc::default(),
             warned: Arc::default(),
         }
@@ -109,10 +113,6 @@ impl Config {
         self.store_body && !(may_quote && (key.has_password || self.fingerprint_secret.is_some()))
     }
 
-    pub fn observer(&self) -> Observer {
-        Observer::new(self.on_outcome.as_ref(), &self.operation, self.mode)
-    }
-
     /// Logs the message once per route.
     pub fn warn(&self, route: Option<&MatchedPath>, mistake: Mistake, message: &str) {
         let route = route.map_or("", MatchedPath::as_str);
@@ -121,9 +121,12 @@ impl Config {
         }
     }
 
-    /// Applies the option `is_failure`.
-    pub async fn is_failure(&self, head: &response::Parts, body: &Bytes) -> bool {
-        let Some(test) = &self.failure_test else { return false };
+    /// Applies the option `is_failure` of this layer and of the layers inside it.
+    pub async fn is_failure(&self, inner: &InnerLayers, head: &response::Parts, body: &Bytes) -> bool {
+        let tests = inner.functions(self, |config| config.failure_test.as_ref());
+        if tests.is_empty() {
+            return false;
+        }
         let mut response = Response::from_parts(head.clone(), body.clone());
         let codings = encoding::codings(&head.headers);
         if !codings.is_empty()
@@ -133,7 +136,7 @@ impl Config {
             response.headers_mut().remove(CONTENT_ENCODING);
             response.headers_mut().remove(CONTENT_LENGTH);
         }
-        catch_unwind(AssertUnwindSafe(|| test(&response))).unwrap_or_else(|_| {
+        catch_unwind(AssertUnwindSafe(|| tests.iter().any(|test| test(&response)))).unwrap_or_else(|_| {
             tracing::error!("is_failure panicked, so the response counts as a failure");
             true
         })

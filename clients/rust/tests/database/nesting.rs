@@ -3,17 +3,16 @@
 //! Unless it exempts the request, the outer layer holds the key in two cases: in attempt mode, if it has claimed the
 //! key; in transaction mode, if it is a `RouterLayer` that finds or requires a key. Otherwise the inner layer applies.
 //!
-//! When the outer layer holds the key, its options apply. A different inner option fails the request if it is
-//! essential, which means that ignoring it could misplace, lose or repeat a write, or expose data. Others cause a warning.
+//! When the outer layer holds the key, an option that the inner layer sets differently is honored or fails the request.
 
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, Request};
-use axum::http::request::Parts;
+use axum::http::{StatusCode, request::Parts};
 use axum::{Router, middleware, routing::post};
 use pg_idempotency::Error;
 use pg_idempotency::axum::{
-    CaptureLayer, IdempotencyLayer, IsolationLevel, Mode, RouterLayer, Scope, Tx, UnusedTransaction,
+    CaptureLayer, Commit, IdempotencyLayer, IsolationLevel, Mode, RouterLayer, Scope, Tx, UnusedTransaction,
 };
 
 use crate::support::{Database, Log, insert, keyed, send};
@@ -63,7 +62,7 @@ async fn essential_difference_fails_and_frees_the_key() {
             let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
             let response = send(&nested(&outer, inner), keyed(&key)).await;
             assert_eq!(response.problem(), (500, "configuration".into()), "{key}");
-            assert_eq!(log.count(&format!("can set {name};")), 1, "{key}");
+            assert_eq!(log.count(&format!("can set {name}")), 1, "{key}");
             assert_eq!(log.count(CONFLICT), 1, "{key}");
             assert_eq!(log.count("hunter2"), 0, "{key}: neither secret may be logged");
             assert_protected_once(&database, &nested(&outer, outer.clone()), &key).await;
@@ -71,25 +70,56 @@ async fn essential_difference_fails_and_frees_the_key() {
     }
 }
 
+/// Returns a layer for each option that an inner layer need not repeat, with that option changed.
+fn with_each_option(database: &Database, plain: &IdempotencyLayer) -> [(&'static str, IdempotencyLayer); 8] {
+    let minute = Duration::from_secs(60);
+    [
+        ("wait_timeout", plain.clone().wait_timeout(None)),
+        ("durable_replays", plain.clone().durable_replays(true)),
+        ("max_request_bytes", plain.clone().max_request_bytes(1000)),
+        ("max_response_bytes", plain.clone().max_response_bytes(1000)),
+        ("response_timeout", plain.clone().response_timeout(2 * minute)),
+        ("unused_transaction", plain.clone().unused_transaction(UnusedTransaction::Error)),
+        ("lease", plain.clone().lease(minute)),
+        ("attempt_pool", plain.clone().attempt_pool(database.observer.clone())),
+    ]
+}
+
 #[tokio::test]
-async fn nonessential_difference_is_logged_once_and_ignored() {
-    let (database, second) = (Database::new(1).await, Duration::from_secs(1));
+async fn option_that_the_inner_layer_sets_differently_fails() {
+    let database = Database::new(1).await;
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode);
-        for (name, inner) in [
+        for (name, inner) in with_each_option(&database, &outer).into_iter().chain([
             ("key_header", outer.clone().key_header("X-Key")),
+            ("key_from", outer.clone().key_from(|_| None)),
             ("schema", outer.clone().schema("missing")),
-            ("wait_timeout", outer.clone().wait_timeout(None)),
-            ("durable_replays", outer.clone().durable_replays(true)),
-            ("max_request_bytes", outer.clone().max_request_bytes(1)),
-            ("max_response_bytes", outer.clone().max_response_bytes(1)),
-            ("rollback_client_errors", outer.clone().rollback_client_errors(true)),
-            ("response_timeout", outer.clone().response_timeout(second)),
-            ("unused_transaction", outer.clone().unused_transaction(UnusedTransaction::Error)),
-            ("lease", outer.clone().lease(second)),
-            ("attempt_timeout", outer.clone().attempt_timeout(second)),
-        ] {
-            let (app, (log, _guard)) = (nested(&outer, inner), Log::capture());
+            ("attempt_timeout", outer.clone().attempt_timeout(Duration::from_secs(1))),
+        ]) {
+            let (key, (log, _guard)) = (format!("{mode:?} {name}"), Log::capture());
+            let response = send(&nested(&outer, inner), keyed(&key)).await;
+            assert_eq!((response.status, log.count(&format!("can set {name};"))), (500, 1), "{key}");
+            assert_protected_once(&database, &nested(&outer, outer.clone()), &key).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn inner_layer_cannot_restore_a_default() {
+    let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
+    let outer = database.layer().durable_replays(true);
+    let response = send(&nested(&outer, outer.clone().durable_replays(false)), keyed("k")).await;
+    assert_eq!((response.status, log.count("can set durable_replays;")), (500, 1));
+}
+
+#[tokio::test]
+async fn option_that_the_inner_layer_omits_is_logged_once() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let inner = database.layer().mode(mode);
+        let with_function = ("is_failure", inner.clone().is_failure(|_| false));
+        for (name, outer) in with_each_option(&database, &inner).into_iter().chain([with_function]) {
+            let (app, (log, _guard)) = (nested(&outer, inner.clone()), Log::capture());
             assert_protected_once(&database, &app, &format!("{mode:?} {name}")).await;
             assert_protected_once(&database, &app, &format!("{mode:?} {name} again")).await;
             assert_eq!([log.count(&format!("can set {name};")), log.count(CONFLICT)], [1, 1], "{mode:?} {name}");
@@ -97,15 +127,74 @@ async fn nonessential_difference_is_logged_once_and_ignored() {
     }
 }
 
-/// These differences are not conflicts: another function with the same scope; `is_failure`, which is not compared; the
-/// case of the header's name; and `required` on the outer layer only.
+#[tokio::test]
+async fn is_failure_of_either_layer_is_honored() {
+    let database = Database::new(1).await;
+    for ((mode, _), (retry_status, orders)) in MODES.into_iter().zip([(200, 0), (409, 1)]) {
+        for is_inner in [true, false] {
+            let outer = database.layer().mode(mode).is_failure(move |_| !is_inner);
+            let (app, key) =
+                (nested(&outer, outer.clone().is_failure(move |_| is_inner)), format!("{mode:?} {is_inner}"));
+            assert_eq!(send(&app, keyed(&key)).await.status, 200, "{key}");
+            let retry = send(&app, keyed(&key)).await;
+            assert!(!retry.replayed, "{key}");
+            assert_eq!(retry.status, retry_status, "{key}");
+            assert_eq!(database.take_orders().await.len(), orders, "{key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_on_outcome_is_called_once() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let (plain, (log, _guard)) = (database.layer().mode(mode), Log::capture());
+        let reporting =
+            |name: &'static str| plain.clone().on_outcome(move |it| tracing::info!("{name} {:?}", it.outcome));
+        let shared = reporting("shared");
+        send(&nested(&plain, reporting("alone")), keyed(format!("{mode:?} alone"))).await;
+        send(&nested(&reporting("outer"), reporting("inner")), keyed(format!("{mode:?} both"))).await;
+        send(&nested(&shared, shared.clone()), keyed(format!("{mode:?} shared"))).await;
+        for name in ["alone", "outer", "inner", "shared"] {
+            assert_eq!(log.count(&format!("{name} Executed")), 1, "{mode:?} {name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn inner_rollback_client_errors_overrides_commit() {
+    let database = Database::new(1).await;
+    let refuse = async |tx| order(tx).await.map(|_| (StatusCode::FORBIDDEN, Commit, ()));
+    for (mode, _) in MODES {
+        let outer = database.layer().mode(mode);
+        let routes = Router::new().route("/", post(refuse).route_layer(outer.clone().rollback_client_errors(true)));
+        let app = routes.route_layer(router_layer(&outer)).layer(CaptureLayer);
+        assert_eq!(send(&app, keyed(mode.as_str())).await.status, 403);
+        assert!(database.take_orders().await.is_empty(), "{mode:?}");
+    }
+}
+
+#[tokio::test]
+async fn key_functions_are_compared_by_their_results() {
+    let database = Database::new(1).await;
+    for (mode, _) in MODES {
+        let (plain, (log, _guard)) = (database.layer().mode(mode), Log::capture());
+        let with_key = |key: &'static str| plain.clone().key_from(move |_| Some(format!("{mode:?} {key}")));
+        let response = send(&nested(&with_key("a"), with_key("b")), Request::post("/")).await;
+        assert_eq!((response.status, log.count("has another key")), (500, 1), "{mode:?}");
+        assert_protected_once(&database, &nested(&with_key("a"), with_key("a")), "unused").await;
+    }
+}
+
+/// These differences are not conflicts: another function with the same scope; the case of the header's name; and
+/// `required` on the outer layer only.
 #[tokio::test]
 async fn compatible_options_cause_no_warning() {
     let (database, (log, _guard)) = (Database::new(1).await, Log::capture());
     for (mode, _) in MODES {
         let outer = database.layer().mode(mode).required(true).fingerprint_secret("secret").unwrap();
         let inner = IdempotencyLayer::new(database.pool.clone(), |_| "ada");
-        let inner = inner.mode(mode).key_header("idempotency-key").is_failure(|_| true);
+        let inner = inner.mode(mode).key_header("idempotency-key");
         let app = nested(&outer, inner.fingerprint_secret("secret").unwrap());
         assert_protected_once(&database, &app, mode.as_str()).await;
         assert_eq!(send(&app, Request::post("/")).await.status, 400);
@@ -128,7 +217,7 @@ async fn inner_layer_can_require_only_the_outer_key() {
             // The outer layer's key cannot satisfy an inner layer that requires a key from another source.
             let app = nested(&outer, outer.clone().required(true).key_from(|_| Some("own".into())));
             let response = send(&app, keyed(format!("{mode:?} {source} own"))).await;
-            assert_eq!((response.status, log.count("can set required;")), (500, 1));
+            assert_eq!((response.status, log.count("can set required")), (500, 1));
         }
     }
 }
