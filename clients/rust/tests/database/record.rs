@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use axum::BoxError;
-use pg_idempotency::attempt;
+use futures_util::FutureExt;
 use pg_idempotency::axum::{Recovered, RecoveryOptions, Verdict, recover_attempts};
+use pg_idempotency::{Error, Message, attempt, consume, once};
 use sqlx::{Connection, Executor, PgConnection};
 
 use crate::support::{Database, insert, key};
@@ -81,4 +82,25 @@ async fn failed_savepoint_behind_a_pooler_keeps_the_later_row_only_in_attempt() 
     let database = Database::new(1).await;
     database.pool.set_connect_options((*database.pool.connect_options()).clone().extra_float_digits(None));
     check(&database, "failed savepoint", 1).await;
+}
+
+/// COMMIT would be a rollback after this statement, and would report no error.
+#[tokio::test]
+async fn failing_statement_that_was_left_running_fails_the_call() {
+    let database = Database::new(1).await;
+    let work = async |tx: &mut PgConnection| {
+        insert(tx, "lamp").await?;
+        let mut blocker = database.observer.begin().await?;
+        blocker.execute("SELECT pg_advisory_xact_lock(2)").await?;
+        assert!(tx.execute("SELECT pg_advisory_xact_lock(2); SELECT 1 / 0").now_or_never().is_none());
+        blocker.commit().await?;
+        Ok::<_, Error>(())
+    };
+    let is_its_error = |error: Error| format!("{error:?}").contains("22012");
+    assert!(is_its_error(once(&database.pool, key("once"), &(), work).await.unwrap_err()));
+    assert!(is_its_error(consume(&database.pool, Message::new("mailer", 1), &(), work).await.unwrap_err()));
+    let paid = attempt(&database.pool, key("k"), &(), async |_| Ok(1), async |tx, _| Ok(work(tx).await?)).await;
+    assert_eq!(paid.as_ref().unwrap_err().response(), Some(1));
+    assert!(is_its_error(paid.unwrap_err()));
+    assert!(database.take_orders().await.is_empty());
 }
