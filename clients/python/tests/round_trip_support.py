@@ -107,4 +107,7 @@ def outline(round_trips: list[list[str]]) -> str:
     def name(statement: str) -> str:
         return (re.search(r"(\w+)_request\(", statement) or re.match(r"(\w+)", statement))[1]
 
-    return " ".join("+".join(map(name, statements)) or "prepare" for statements in round_trips)
+    commands = (
+        [command for text in statements for command in re.split("; (?=[A-Z]{4})", text)] for statements in round_trips
+    )
+    return " ".join("+".join(map(name, each)) or "prepare" for each in commands)

@@ -7,7 +7,7 @@ import fastapi
 import pg_idempotency
 import psycopg
 import pytest
-from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
+from adapter_support import DJANGO, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.db import IntegrityError, connections, transaction
@@ -19,7 +19,6 @@ from test_fastapi_comparison import S, application, closing, in_engine_block
 from werkzeug.exceptions import Forbidden
 
 CONFIGURATION = 500, "configuration"
-ENTRY = "a-4xx-response-follows-a-write"
 TRANSIENT = {"operation": "picky:v1"}
 """Its contract lists 423 as transient."""
 WRITE, CALL = "INSERT INTO entry (item) VALUES ('a')", "SELECT add_entry('a')"
@@ -66,9 +65,9 @@ def test_committed_callback_runs_once(adapter, database, ending):
 
 
 @endings
-def test_committed_callback_needs_the_option_with_a_required_key(adapter, ending):
-    assert reason(adapter(notifying(ending), required=True)(new_key())) == CONFIGURATION
-    assert events == []
+def test_committed_callback_runs_once_with_a_required_key(adapter, ending):
+    assert adapter(notifying(ending), required=True)(new_key()).status_code == 403
+    assert events == ["job"]
 
 
 def test_function_writes_to_a_table_in_which_another_statement_finds_no_row(adapter, database):
@@ -119,14 +118,14 @@ def test_insert_of_an_earlier_request_into_a_large_table_is_no_write(adapter, da
 
 @only(DJANGO)
 @endings
-def test_copy_before_a_failed_statement_is_not_lost_unnoticed(adapter, ending):
+def test_copy_before_a_failed_statement_stays(adapter, database, ending):
     def handler(writer):
         writer.copy("a")
         with suppress(IntegrityError):
             writer.commit(WRITE)
         return forbidding(ending)(writer)
 
-    assert reason(adapter(handler)(new_key())) == CONFIGURATION
+    compare(database, adapter(handler), 403, "a")
 
 
 @only(["django"])
@@ -162,7 +161,7 @@ def test_copy_to_the_client_before_a_failed_statement_loses_nothing(adapter):
 
 
 @only(["django"])
-def test_copy_is_seen_through_django_db_connection_pool(adapter):
+def test_copy_is_seen_through_django_db_connection_pool(adapter, database):
     def handler(writer):
         writer.copy("a")
         with suppress(IntegrityError):
@@ -173,7 +172,8 @@ def test_copy_is_seen_through_django_db_connection_pool(adapter):
     pools, original = pytest.importorskip("dj_db_conn_pool.core").pool_container, connections["default"]
     connections["default"] = backend.DatabaseWrapper(original.settings_dict)
     try:
-        assert reason(adapter(handler)(new_key())) == CONFIGURATION
+        assert adapter(handler)(new_key()).status_code == 403
+        assert rows(database) == ["a"]
     finally:
         connections["default"].close()
         connections["default"] = original
@@ -305,19 +305,19 @@ def test_option_rolls_back(adapter, database, ending):
 
 
 @endings
-@writes
-def test_required_key_needs_the_option(adapter, database, logged, ending, write):
-    assert reason(adapter(forbidding(ending, write), required=True)(new_key())) == CONFIGURATION
-    assert rows(database) == []
-    assert "rollback_client_errors=False" in logged(ENTRY)[0]
+def test_required_key_keeps_a_committed_write(adapter, database, ending):
+    send, key = adapter(forbidding(ending, WRITE), required=True), new_key()
+    first, retry = send(key), send(key)
+    assert first.status_code == retry.status_code == 403
+    assert "idempotent-replayed" in retry.headers
+    assert rows(database) == ["a"]
 
 
 @endings
-@pytest.mark.parametrize("rolls_back", [False, True])
-def test_required_key_with_the_option(adapter, database, ending, rolls_back):
-    send = adapter(forbidding(ending, WRITE), required=True, rollback_client_errors=rolls_back)
+def test_required_key_with_the_option(adapter, database, ending):
+    send = adapter(forbidding(ending, WRITE), required=True, rollback_client_errors=True)
     assert send(new_key()).status_code == 403
-    assert rows(database) == ([] if rolls_back else ["a"])
+    assert rows(database) == []
 
 
 @endings
@@ -341,18 +341,9 @@ def after_a_violation(status, *statements):
     return handler
 
 
-@only(SQLALCHEMY)
-@writes
-def test_session_keeps_its_commits_after_a_failed_statement(adapter, database, write):
-    compare(database, adapter(after_a_violation(403, write)), 403, "a")
-
-
-@only(DJANGO)
-@writes
-def test_failed_statement_in_autocommit_does_not_hide_the_loss(adapter, database, logged, write):
-    assert reason(adapter(after_a_violation(403, write))(new_key())) == CONFIGURATION
-    assert rows(database) == []
-    assert logged(ENTRY)
+@pytest.mark.parametrize(("status", "write"), [(403, WRITE), (403, CALL), (200, WRITE)])
+def test_commits_stay_after_a_failed_statement(adapter, database, status, write):
+    compare(database, adapter(after_a_violation(status, write)), status, "a")
 
 
 @only(DJANGO)
@@ -385,7 +376,9 @@ def test_handler_for_all_exceptions_in_fastapi_does_not_hide_the_loss(database):
 
     app = fastapi_app(handler)
     app.add_exception_handler(Exception, lambda *_: fastapi.Response(status_code=403))
-    assert reason(send_to(app)(new_key())) == CONFIGURATION
+    response = send_to(app)(new_key())
+    assert reason(response) == CONFIGURATION
+    assert "retry" not in response.text
 
 
 def always_committing():

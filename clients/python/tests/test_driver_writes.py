@@ -107,14 +107,15 @@ def test_success_keeps_a_copy_without_a_commit(adapter, database):
 
 
 @only(["django"])
-def test_copy_on_a_cursor_of_the_driver_before_a_failed_statement(adapter):
+def test_copy_on_a_cursor_of_the_driver_before_a_failed_statement(adapter, database):
     def handler(writer):
         copy(psycopg.Cursor(driver_of(writer)), "a")
         with suppress(IntegrityError):
             writer.add("a")
         return 403
 
-    assert reason(adapter(handler)(new_key())) == (500, "configuration")
+    assert adapter(handler)(new_key()).status_code == 403
+    assert rows(database) == ["a"]
 
 
 def ending(sql):

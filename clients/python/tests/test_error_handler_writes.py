@@ -61,9 +61,9 @@ def test_key_is_free_after_the_audit_row_was_written_again(adapter, database):
     assert rows(database) == ["b", "log"]
 
 
-def test_audit_row_survives_the_error_of_a_required_key(adapter, database):
-    assert reason(adapter(forbidding, auditing(403), required=True)(new_key())) == CONFIGURATION
-    assert rows(database) == ["log"]
+def test_both_writes_stay_with_a_required_key(adapter, database):
+    assert adapter(forbidding, auditing(403), required=True)(new_key()).status_code == 403
+    assert rows(database) == ["a", "log"]
 
 
 def test_audit_row_is_no_write_of_the_handler(adapter, database):

@@ -43,7 +43,7 @@ def is_replay(response):
 @pytest.mark.parametrize(
     ("app", "first", "replay"),
     [
-        ("django", "BEGIN+reserve INSERT complete COMMIT", "BEGIN+reserve COMMIT"),
+        ("django", "BEGIN+reserve SAVEPOINT+INSERT complete COMMIT", "BEGIN+reserve COMMIT"),
         ("django_atomic", "BEGIN+reserve INSERT complete COMMIT", "BEGIN+reserve COMMIT"),
         ("flask", "BEGIN+reserve+SAVEPOINT INSERT complete COMMIT", "BEGIN+reserve+SAVEPOINT ROLLBACK"),
         ("fastapi", "BEGIN+reserve+SAVEPOINT INSERT complete COMMIT", "BEGIN+reserve+SAVEPOINT ROLLBACK"),

@@ -30,7 +30,8 @@ def problem(error: BaseException) -> Response | None:
     status, detail = known.http_status, str(known)
     if is_server_error(status):
         logger.error("%s", known, exc_info=error)
-        detail = "the server could not complete the request; retry with the same key"
+        advice = "; retry with the same key" if status in _RETRY_LATER else ""  # A 500 may recur on every retry.
+        detail = f"the server could not complete the request{advice}"
     elif isinstance(known, InvalidArgumentError) and known is not error:
         logger.warning("%s", known, exc_info=error)
     elif isinstance(known, RequestMismatchError):
