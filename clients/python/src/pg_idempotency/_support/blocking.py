@@ -2,7 +2,8 @@
 
 import asyncio
 import selectors
-from collections.abc import Awaitable, Coroutine
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
@@ -34,6 +35,13 @@ def socket_selector() -> selectors.BaseSelector:
     """
     is_epoll = selectors.DefaultSelector is getattr(selectors, "EpollSelector", None)
     return selectors.PollSelector() if is_epoll else selectors.DefaultSelector()
+
+
+def outside_gevent_hub(compute: Callable[[], T]) -> T:
+    """Calls a slow function. Under gevent, that takes a real thread, so that the other requests continue."""
+    if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("socket"):
+        return cast(T, sys.modules["gevent"].get_hub().threadpool.apply(compute))
+    return compute()
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
