@@ -170,3 +170,28 @@ def test_drivers_rollback_in_record_undoes_the_sessions_commit(subject, logged):
 
     subject.attempt(lambda _: "AB12", "book:v1", record=record)
     assert (subject.select(FIND), subject.count(), len(logged("rolled back"))) == ("completed", 0, 1)
+
+
+COMPLETE = """SELECT idempotency.complete_attempt(names.scope, names.operation, names.key, token, '"AB12"')
+                FROM (SELECT %s, 'book:v1', 'k') AS names (scope, operation, key),
+                     idempotency.find_attempt(names.scope, names.operation, names.key)"""
+
+
+def test_record_is_rolled_back_if_another_worker_finishes_after_the_first_lease(subject):
+    def call(_):
+        subject.select(COMPLETE)
+        move = "UPDATE idempotency.idempotency_record SET completed_at = completed_at + '1 minute' WHERE scope = %s"
+        subject.select(f"{move} RETURNING 1")
+        return "AB12"
+
+    with pytest.raises(package.WrongStateError, match="record was rolled back") as raised:
+        subject.attempt(call, "book:v1", record=subject.write)
+    assert raised.value.response == "AB12"
+    assert subject.count() == 0
+    assert subject.attempt(never, "book:v1").response == "AB12"
+
+
+def test_record_commits_after_a_webhook_that_was_merely_faster(subject):
+    outcome = subject.attempt(lambda _: subject.select(COMPLETE) and "AB12", "book:v1", record=subject.write)
+    assert outcome.response == "AB12"
+    assert subject.count() == 1
