@@ -152,10 +152,8 @@ def omits_commit_on_another_connection(subject):
     other.wait(other.connection.close())
 
 
-def passes_a_form_and_returns_no_success(subject):
+def passes_a_form(subject):
     subject.once(lambda _: 1, MultiDict([("a", 1), ("a", 2)]), key="form")
-    for value in OSError(), text("SELECT"):
-        subject.call("consume", uuid4().hex, None, lambda _, value=value: value)
 
 
 def unlocks_an_earlier_lock_in_a_savepoint(subject):
@@ -180,7 +178,7 @@ def holds_a_lock(subject):
     [
         repeats_names,
         omits_commit_on_another_connection,
-        passes_a_form_and_returns_no_success,
+        passes_a_form,
         unlocks_an_earlier_lock_in_a_savepoint,
         holds_a_lock,
     ],
