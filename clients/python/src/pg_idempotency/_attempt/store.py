@@ -12,6 +12,7 @@ from contextvars import copy_context
 from typing import Any, TypeVar
 
 from .._core.retry import Wait, retrying
+from .._database.lost_connections import doubt_connections
 from .._database.statements import Call, Row
 from .._support.blocking import run
 from ..errors import UnavailableError, classify, is_lost, translated
@@ -105,6 +106,8 @@ class Store(ABC):
                 with translated(call.schema, call.function):
                     return await self._execute(call)
             except Exception as error:
+                if is_lost(error) or isinstance(error, OSError):
+                    doubt_connections()
                 if lost is not None and _may_have_committed(error):
                     lost.append(error)
                 raise
