@@ -5,11 +5,9 @@ rendered, and so cannot be stored, before that. `handle_exception` reports an ex
 otherwise take the error response for the handler's own result.
 """
 
-import sys
 from collections.abc import Callable
 from contextlib import ExitStack
-from inspect import unwrap
-from types import CodeType
+from inspect import currentframe
 from typing import Any
 
 from ..._support.replaced import replaced
@@ -21,30 +19,13 @@ from .reservation import Exchange
 def dispatching_view(request: Any) -> Any:
     """Returns the request's APIView if its own dispatch() is running, and will therefore call finalize_response."""
     view = request.parser_context.get("view") if is_api_request(request) else None
-    # APIView.dispatch() sets these two attributes first and last.
-    is_dispatching = hasattr(view, "headers") and "response" not in vars(view)
-    return view if is_dispatching and _reaches_api_view(type(view)) else None
-
-
-def _reaches_api_view(view: type) -> bool:
-    """Whether APIView.dispatch() runs, judging by whether each override mentions another dispatch()."""
-    for base in view.__mro__:
-        if base.__module__ == "rest_framework.views":
-            return True
-        if "dispatch" in vars(base):
-            code = getattr(unwrap(vars(base)["dispatch"]), "__code__", None)
-            if code and code is not _api_dispatch().__code__ and not _mentions_dispatch(code):
-                return False
-    return False
-
-
-def _api_dispatch() -> Any:
-    return unwrap(sys.modules["rest_framework.views"].APIView.dispatch)
-
-
-def _mentions_dispatch(code: CodeType) -> bool:
-    inner = (each for each in code.co_consts if isinstance(each, CodeType))
-    return "dispatch" in code.co_names or any(map(_mentions_dispatch, inner))
+    # Only the stack shows this, because an override may copy dispatch() instead of calling it.
+    frame = currentframe() if view is not None else None
+    while frame := frame and frame.f_back:
+        is_dispatch = frame.f_code.co_name == "dispatch" and frame.f_globals.get("__name__") == "rest_framework.views"
+        if is_dispatch and frame.f_locals.get("self") is view:
+            return None if "response" in vars(view) else view  # It sets that attribute last.
+    return None
 
 
 def replace(view: Any, response: Any) -> Any:
