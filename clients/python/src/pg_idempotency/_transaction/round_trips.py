@@ -75,7 +75,12 @@ class RequestConnection(SqlAlchemy):
         is_intact = not guard.is_aborted and guard.status() == IN_TRANSACTION
         # If the handler has made the savepoint read-only, the response can be stored only after RELEASE. A function
         # can do that unnoticed, so RELEASE is skipped only after a write, which proves the opposite.
-        return self.is_private and is_intact and guard.last_non_read_was_write and not guard.may_be_read_only
+        return (
+            self.is_private
+            and is_intact
+            and guard.history.last_non_read_was_write
+            and not guard.settings.may_be_read_only
+        )
 
     def intercept(self, sql: str, values: Any) -> bool:
         """Sends the reservation in a pipeline with the session's first SAVEPOINT. Returns False if it has not."""

@@ -1,5 +1,8 @@
 """Decides when a session-level advisory lock must be kept, so that it lasts as long as the writes under it."""
 
+from collections.abc import Sequence
+from itertools import takewhile
+
 from ..._database.statements import Row, literal
 from ...errors import is_advisory_deadlock
 from .statements import SESSION_LOCKS, SESSION_UNLOCKS, Kind, Statement
@@ -41,6 +44,21 @@ class SessionLocks:
         self.earlier: Row | None = None
         """In `record`, the row of LIST_LOCKS from before its first lock."""
         self._are_kept = self._has_driver_writes = False
+        self._writes_before_outside_locks: list[int] = []
+        """For each session-level advisory lock that another connection holds, the number of earlier writes."""
+
+    def must_list(self, statements: Sequence[Statement]) -> bool:
+        """Whether the statements take the first lock, and LIST_LOCKS can precede them."""
+        leading = takewhile(lambda each: not each.precedes_queries, statements)
+        return not self.earlier and any(each.session_locks & SESSION_LOCKS for each in leading)
+
+    def note_outside(self, statement: Statement, writes: int) -> bool:
+        """Notes another connection's statement. Returns True if it releases a lock under which there were writes."""
+        earlier = self._writes_before_outside_locks
+        if statement.session_locks & SESSION_LOCKS:
+            earlier.append(writes)
+            return False
+        return bool(statement.session_locks) and writes > (earlier.pop() if earlier else 0)
 
     def must_keep(self, statement: Statement, *, has_written: bool) -> bool:
         """Whether KEEP_LOCKS must precede the statement. If so, the caller must send it."""
