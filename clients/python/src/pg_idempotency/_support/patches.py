@@ -1,6 +1,6 @@
 """Wraps a function of a library for the whole process, where the library has no hook.
 
-`django/_input.py` and `_core/guard/driver.py` have the only other such changes.
+`django/_input.py` and `_core/guard/driver.py` have the only other such changes. docs/python.md lists them all.
 """
 
 from collections.abc import Callable
