@@ -2,7 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from io import StringIO
 from uuid import uuid4
 
@@ -14,6 +14,8 @@ from callback_places import Delivery
 from comparison import add, new_key, reason, rows
 from django.db import IntegrityError, connection
 from pg_idempotency import ConfigurationError, aio, consume
+from pg_idempotency._core.guard.driver import observe
+from pg_idempotency._core.guard.rules import Guard
 from rules_support import flask_app, send_to
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -224,3 +226,13 @@ def test_raw_cursor_cannot_end_the_transaction_of_a_route(adapter, database):
 
     assert reason(adapter(handler)(new_key())) == (500, "configuration")
     assert not rows(database)
+
+
+def test_fetchmany_of_psycopg2_is_no_possible_write(database):
+    with closing(psycopg2.connect(user="shop")) as connection, ExitStack() as exit_stack:
+        connection.cursor().execute("SELECT 1")
+        (guard := Guard()).watch(connection)
+        observe(guard, exit_stack)
+        (cursor := connection.cursor()).execute("SELECT 1")
+        guard.before_write = lambda: pytest.fail("taken for a write")
+        assert cursor.fetchmany(100) == [(1,)]
