@@ -24,9 +24,14 @@ const AFTER_TABLES = new Set(['select', 'where', 'set', 'values', 'group', 'orde
 /** Statements that can write without a command tag that shows it, including any that appears to call a function. */
 export const MAY_WRITE_UNTAGGED = /^\s*(?:call|do|with|copy|truncate)\b|[\w"]\s*\(/i;
 const SESSION_LOCK = /^"?pg_(try_)?advisory_lock(_shared)?"?$/;
+const SESSION_UNLOCK = /^"?pg_advisory_unlock(_shared|_all)?"?$/;
 
 const TAGGED_WRITES = new Set(['insert', 'update', 'delete', 'merge']);
-const UNTAGGED_WRITES = new Set(['call', 'do', 'create']);
+/** Commands that write nothing, unless they contain a writing command or call a function. */
+const HARMLESS = new Set(
+  `select with values table ( declare fetch move close show copy lock set reset begin start commit end rollback abort
+  savepoint release`.split(/\s+/),
+);
 /** Words that a parenthesis can follow in a query that calls no function of the application. */
 const NOT_CALLS = new Set(
   `select from where and or not in exists any all as on using join lateral values over filter by having when then else
@@ -37,11 +42,16 @@ const NOT_CALLS = new Set(
   row_to_json hashtext pg_advisory_xact_lock pg_try_advisory_xact_lock`.split(/\s+/),
 );
 
+/** Whether a query can change rows or the schema. An unknown command or function can. */
+export const mayWrite = (text: string): boolean => tokenize(text).some(statementMayWrite);
+
 /** Like `MAY_WRITE_UNTAGGED`, but not misled by keywords, strings or built-in functions. Too slow for every query. */
-export function mayWriteUntagged(text: string): boolean {
-  const statements = tokenize(text).filter(([first]) => !TAGGED_WRITES.has(first));
-  if (statements.some((tokens) => UNTAGGED_WRITES.has(tokens[0]) || tokens.some(isCall))) return true;
-  return statements.length > 0 && accessOf(text).writes;
+export const mayWriteUntagged = (text: string): boolean =>
+  tokenize(text).some((tokens) => !TAGGED_WRITES.has(tokens[0]) && statementMayWrite(tokens));
+
+function statementMayWrite(tokens: string[]): boolean {
+  if (!HARMLESS.has(tokens[0])) return tokens[0] !== 'prepare' || tokens.includes('as');
+  return tokens.includes('into') || tokens.some(isCall) || scan([tokens]).writes;
 }
 
 function isCall(token: string, index: number, tokens: string[]): boolean {
@@ -50,14 +60,20 @@ function isCall(token: string, index: number, tokens: string[]): boolean {
 }
 
 /** Whether a query takes a session-level advisory lock. Most queries are not split into tokens. */
-export const takesSessionLock = (text: string): boolean =>
-  /advisory_lock/i.test(text) &&
-  tokenize(text).some((tokens) => tokens.some((token, index) => SESSION_LOCK.test(token) && tokens[index + 1] === '('));
+export const takesSessionLock = (text: string): boolean => /advisory_lock/i.test(text) && calls(text, SESSION_LOCK);
+
+export const releasesSessionLock = (text: string): boolean =>
+  /advisory_unlock/i.test(text) && calls(text, SESSION_UNLOCK);
+
+const calls = (text: string, name: RegExp): boolean =>
+  tokenize(text).some((tokens) => tokens.some((token, index) => name.test(token) && tokens[index + 1] === '('));
 
 /** Scans the tokens of a query for writes, locks and table names. It is a heuristic, and does not parse the SQL. */
-export function accessOf(text: string): Access {
+export const accessOf = (text: string): Access => scan(tokenize(text));
+
+function scan(statements: string[][]): Access {
   const access: Access = { writes: false, locks: false, tables: [], reads: [] };
-  for (const tokens of tokenize(text)) {
+  for (const tokens of statements) {
     let clause = ''; // The keyword that began the current list of tables, or '' outside such a list.
     /** Adds the table name that starts at this token, without TABLE, ONLY and its schema. */
     const addTableAt = (index: number) => {

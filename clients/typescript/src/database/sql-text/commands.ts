@@ -112,8 +112,8 @@ function argumentsAt(tokens: string[], start: number): string[][] {
   const list: string[][] = [[]];
   for (let index = start, depth = 0; index < tokens.length; index++) {
     const token = tokens[index];
-    if (token === '(') depth++;
-    else if (token === ')') depth--;
+    if (token === '(' || token === '[') depth++;
+    else if (token === ')' || token === ']') depth--;
     if (depth < 0) break;
     if (token === ',' && !depth) list.push([]);
     else list.at(-1)!.push(token);
@@ -123,6 +123,7 @@ function argumentsAt(tokens: string[], start: number): string[][] {
 
 /** Returns the value of a string, a boolean or a parameter, which may have casts. Otherwise returns undefined. */
 function constantValue([token = '', ...rest]: string[], parameters: unknown[]): string | undefined {
+  if (token === 'cast' && rest.length === 5 && rest[2] === 'as') return constantValue([rest[1]], parameters);
   if (!/^(::\w+)*$/.test(rest.join(''))) return undefined;
   if (/^('|true$|false$)/.test(token)) return unquote(token);
   const value = token.startsWith('$') ? parameters[Number(token.slice(1)) - 1] : undefined;
