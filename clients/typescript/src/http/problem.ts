@@ -25,7 +25,8 @@ export function problem(error: unknown, log: (error: unknown) => void = console.
   const status = known.httpStatus;
   if (isServerError(status) || (status === 400 && sqlstate(known.cause))) log(known);
   const message = known instanceof RequestMismatchError ? describeMismatch(known) : known.message;
-  const detail = isServerError(status) ? 'the server could not complete the request; retry with the same key' : message;
+  const advice = status === 503 ? '; retry with the same key' : ''; // Any other failure can recur on every retry.
+  const detail = isServerError(status) ? `the server could not complete the request${advice}` : message;
   // An unknown outcome lasts until the attempt is reconciled.
   const isTemporary = status === 503 || (status === 409 && !(known instanceof OutcomeUnknownError));
   return toResponse(status, known.reason, detail, isTemporary ? [['retry-after', '1']] : []);

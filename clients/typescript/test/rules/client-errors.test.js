@@ -1,8 +1,9 @@
-// A 4xx after writes, where the response differs from the one without the package. test/comparison has the other cases.
+// A 4xx after writes, and failed statements. test/comparison has further cases.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import Cursor from 'pg-cursor';
 import { afterCommit, configureOperation, InProgressError, once, ResponseNotStoredError } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/fetch';
 import { httpError, inTransaction } from '../comparison/queries.js';
@@ -14,7 +15,6 @@ import { gate, ignore, pool, route, wrapper } from './support.js';
 await configureOperation(pool, 'busy:v1', { transient_statuses: [429] });
 
 const key = 'k';
-const ENTRY = /#a-4xx-response-follows-a-write /;
 const post = () => new Request('http://127.0.0.1/', { method: 'POST', headers: { 'idempotency-key': key } });
 const violate = (db) => db.query("SELECT fail('23505')").catch(ignore);
 const ENDINGS = {
@@ -22,8 +22,7 @@ const ENDINGS = {
   thrown: (_, status) => Promise.reject(httpError(status)),
 };
 
-/** The cases in which the package cannot know whether the writes must stay, or cannot keep them. */
-const REPLACED = {
+const KEPT = {
   'required, sent': [{ pool: wrapper, required: true }, ENDINGS.sent],
   'required, thrown': [{ pool: wrapper, required: true }, ENDINGS.thrown],
   'a plain pool, sent': [{}, ENDINGS.sent],
@@ -32,7 +31,7 @@ const REPLACED = {
 };
 
 for (const framework of FRAMEWORKS) {
-  for (const [name, [options, end, work = ignore]] of Object.entries(REPLACED)) {
+  for (const [name, [options, end, work = ignore]] of Object.entries(KEPT)) {
     async function limit(context) {
       await context.write('count');
       await work(context.db);
@@ -40,14 +39,14 @@ for (const framework of FRAMEWORKS) {
     }
 
     describe(`${framework}, ${name}`, () => {
-      test('is a configuration error', async () => {
-        const events = [];
-        const onOutcome = ({ outcome }) => events.push(outcome);
-        const { send, rows, logged } = await route(framework, limit, { ...options, onOutcome });
-        assert.equal((await send({ key })).reason, 'configuration');
-        assert.deepEqual(await rows(), []);
-        assert.match(logged.at(-1).message, ENTRY);
-        assert.deepEqual(events, ['failed']);
+      test('keeps the write', async () => {
+        const { send, rows } = await route(framework, limit, options);
+        const { status, reason } = await send({ key });
+        // The adapter cannot see the response to an Error.
+        if (framework === 'fetch' && end === ENDINGS.thrown) return assert.equal(reason, 'configuration');
+        assert.equal(status, 429);
+        assert.ok((await send({ key })).replayed);
+        assert.deepEqual(await rows(), ['count']);
       });
 
       test('rolls back without an error if the status is transient', async () => {
@@ -64,14 +63,6 @@ for (const framework of FRAMEWORKS) {
         assert.deepEqual(await rows(), []);
         assert.deepEqual(logged, []);
       });
-
-      if (framework === 'fetch' && end === ENDINGS.thrown) return; // The adapter cannot see the response to an Error.
-      test('keeps the write with rollbackClientErrors: false', async () => {
-        const { send, rows } = await route(framework, limit, { ...options, rollbackClientErrors: false });
-        assert.equal((await send({ key })).status, 429);
-        assert.ok((await send({ key })).replayed);
-        assert.deepEqual(await rows(), ['count']);
-      });
     });
   }
 }
@@ -83,6 +74,21 @@ test('on a plain pool, a transient status also needs no option without a key', a
   assert.equal((await send()).status, 429);
   assert.deepEqual(await rows(), []);
 });
+
+for (const request of [{ key }, {}]) {
+  for (const [ending, options, kept] of [
+    ['sent', {}, ['count']],
+    ['thrown', {}, []],
+    ['thrown', { rollbackClientErrors: false }, ['count']],
+  ]) {
+    test(`a plain pool, a ${ending} 4xx, ${JSON.stringify({ ...request, ...options })}`, async () => {
+      const handler = (context) => context.write('count').then(() => ENDINGS[ending](context, 403));
+      const { send, rows } = await route('express', handler, options);
+      assert.equal((await send(request)).status, 403);
+      assert.deepEqual(await rows(), kept);
+    });
+  }
+}
 
 test('a transient status undoes a committed write', async () => {
   const { send, rows } = await route('express', limit, { pool: wrapper, operation: 'busy:v1' });
@@ -231,14 +237,15 @@ describe('a failed statement after a write that no command tag shows', () => {
       work(context)
         .then(() => violate(context.db))
         .then(() => end(context, 409));
-    return (await route('express', handler, { pool: wrapper })).send({ key });
+    const { send, rows } = await route('express', handler, { pool: wrapper });
+    return { ...(await send({ key })), rows: await rows() };
   };
 
   for (const [ending, end] of Object.entries(ENDINGS)) {
     for (const [name, query] of Object.entries(WRITES)) {
-      test(`a ${ending} 4xx does not hide the loss of ${name}'s write`, async () => {
+      test(`a ${ending} 4xx keeps ${name}'s write`, async () => {
         const response = await send(({ db, customer }) => db.query(...query(customer)), end);
-        assert.equal(response.reason, 'configuration');
+        assert.deepEqual([response.status, response.rows], [409, ['count']]);
       });
     }
 
@@ -261,6 +268,88 @@ describe('a failed statement after a write that no command tag shows', () => {
   }
 });
 
+describe('a failed statement undoes only itself', () => {
+  /** Returns the rows that stay after `work` and a success. */
+  async function rowsAfter(work) {
+    const handler = (context) => work(context).then(() => void context.respond(201));
+    const { send, rows } = await route('express', handler, { pool: wrapper });
+    assert.equal((await send({ key })).status, 201);
+    return rows();
+  }
+
+  test('between reads and writes', async () => {
+    const rows = await rowsAfter(async ({ db, write }) => {
+      for (const item of ['a', 'b']) {
+        await violate(db);
+        await write(item);
+        await db.query('SELECT count(*) FROM orders');
+        await violate(db);
+      }
+    });
+    assert.deepEqual(rows, ['a', 'b']);
+  });
+
+  test('among parallel queries', async () => {
+    const rows = await rowsAfter(({ db, write }) => Promise.all([write('a'), violate(db), write('b')]));
+    assert.deepEqual(rows, ['a', 'b']);
+  });
+
+  test('if the response has not waited for it', async () => {
+    const rows = await rowsAfter(({ db, write }) => write('a').then(() => void violate(db)));
+    assert.deepEqual(rows, ['a']);
+  });
+
+  test('if it is a cursor', async () => {
+    const rows = await rowsAfter(async ({ db, write }) => {
+      await write('a');
+      const client = await db.connect();
+      await assert.rejects(client.query(new Cursor("SELECT fail('23505')")).read(1), { code: '23505' });
+      await write('b', client);
+      client.release();
+    });
+    assert.deepEqual(rows, ['a', 'b']);
+  });
+
+  test('and keeps an earlier setting', async () => {
+    await rowsAfter(async ({ db }) => {
+      const client = await db.connect();
+      await client.query("SELECT set_config('lock_timeout', '7s', false) FROM (VALUES (1)) AS one");
+      await violate(client);
+      assert.deepEqual((await client.query('SHOW lock_timeout')).rows, [{ lock_timeout: '7s' }]);
+      await client.query('RESET lock_timeout');
+      client.release();
+    });
+  });
+
+  test("or the handler's transaction, although a read on the pool has overlapped that", async () => {
+    const rows = await rowsAfter(async ({ db, write }) => {
+      await write('a');
+      await inTransaction(db, async (client) => {
+        await write('undone', client);
+        await db.query('SELECT 1');
+        await client.query("SELECT fail('23505')");
+      }).catch(ignore);
+    });
+    assert.deepEqual(rows, ['a']);
+  });
+
+  test('and a read on the pool does not prolong a read-only transaction', async () => {
+    const read = (db) => inTransaction(db, () => db.query('SELECT 1'), 'BEGIN READ ONLY');
+    assert.deepEqual(await rowsAfter(({ db, write }) => read(db).then(() => write('a'))), ['a']);
+  });
+
+  test('and its savepoints hold no locks while another client has a transaction', async () => {
+    const LOCKS = "SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'transactionid'";
+    await rowsAfter(({ db, write }) =>
+      inTransaction(db, async (client) => {
+        await client.query('SELECT 1');
+        for (let n = 0; n < 20; n++) await write('a');
+        assert.ok((await db.query(LOCKS)).rowCount < 5);
+      }),
+    );
+  });
+});
+
 test('on a plain pool, a 4xx that is sent after a failed statement needs no option', async () => {
   const handler = ({ db, write, respond }) =>
     write('order')
@@ -278,10 +367,11 @@ test('with required, a 4xx without a write needs no option', async () => {
 });
 
 for (const framework of FRAMEWORKS) {
-  test(`${framework}: the package's 400 for a rejected value does not hide a lost write`, async () => {
+  test(`${framework}: the package's 400 for a rejected value keeps a write`, async () => {
     const handler = ({ db, write }) => write('count').then(() => db.query("SELECT 'x'::int"));
-    const { send } = await route(framework, handler, { pool: wrapper });
-    assert.equal((await send({ key })).reason, 'configuration');
+    const { send, rows } = await route(framework, handler, { pool: wrapper });
+    assert.equal((await send({ key })).status, 400);
+    assert.deepEqual(await rows(), ['count']);
   });
 
   test(`${framework}: the package's 422 for an inner mismatch keeps a write`, async () => {
@@ -309,7 +399,9 @@ describe('a deferred constraint that the application reports as 409', () => {
 
   test('does not hide the loss of an earlier write', async () => {
     const { send } = await serve('count', 'commit fails');
-    assert.equal((await send({ key })).reason, 'configuration');
+    const { reason, body } = await send({ key });
+    assert.equal(reason, 'configuration');
+    assert.doesNotMatch(body, /retry/);
   });
 });
 

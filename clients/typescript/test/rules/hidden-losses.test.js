@@ -31,8 +31,9 @@ describe('COPY', () => {
       assert.deepEqual({ status, rows }, { status: 403, rows: ['copied'] });
   });
 
-  test('is not lost unnoticed after a failed statement', async () => {
-    assert.equal((await send(copy, violate)).reason, 'configuration');
+  test('stays after a failed statement', async () => {
+    const { status, rows } = await send(copy, violate);
+    assert.deepEqual({ status, rows }, { status: 403, rows: ['copied'] });
   });
 
   test('is no loss if it fails itself', async () => {
