@@ -162,7 +162,7 @@ const ALL = {
 };
 
 /** The run on the oldest versions covers the frameworks that are peer dependencies. */
-export const FRAMEWORKS = process.env.OLDEST ? ['express', 'fastify'] : Object.keys(ALL);
+export const FRAMEWORKS = process.env.OLDEST ? ['express', 'fastify', 'hono'] : Object.keys(ALL);
 
 /** Starts a server, and returns a function that sends a request to it. Its `origin` is for other clients. */
 export async function serve(framework, handler, options, extras = {}) {

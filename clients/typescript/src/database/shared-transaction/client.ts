@@ -2,6 +2,7 @@
 import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
 import { BATCH } from '../batch.js';
 import { beginsOrEnds, parse, type Statement } from '../sql-text/commands.js';
+import { listenerMethods } from './listeners.js';
 import type { SharedTransaction } from './transaction.js';
 
 export type Callback = (error: unknown, ...results: unknown[]) => void;
@@ -25,6 +26,7 @@ export function sharedClient(transaction: SharedTransaction, kind: ClientKind): 
   );
   return override<ClientBase>(transaction.client, {
     query: withCursors(query, (cursor) => transaction.submit(sender, cursor)),
+    ...listenerMethods(transaction),
     release: (destroy?: unknown) => transaction.release(sender, Boolean(destroy)),
     getTransactionStatus: () => (kind === 'callback' || transaction.blocks.open.has(sender) ? 'T' : 'I'),
   }) as PoolClient;
