@@ -85,7 +85,8 @@ recipes_node_dependencies() { mkdir -p "$WEB/recipes_node" && web_npm "$WEB/reci
 # ---- the TypeScript package's own tests, which run in a copy ----
 
 TYPESCRIPT=$TARGET/typescript/clients/typescript
-TYPESCRIPT_SOURCES=(LICENSE package.json clients/{cases.json,typescript} sql/hosted/idempotency.sql tests/upgrade/0.5.0/hosted.sql)
+TYPESCRIPT_SOURCES=(LICENSE package.json clients/{cases.json,sql_cases.json,typescript} sql/hosted/idempotency.sql
+    tests/upgrade/0.5.0/hosted.sql)
 typescript_build() {
     mkdir -p "$TYPESCRIPT"
     when_changed typescript_dependencies clients/typescript/package-lock.json &&

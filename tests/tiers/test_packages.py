@@ -72,7 +72,7 @@ class TestPython:
     @pytest.mark.parametrize("name", ["newest_runtime/adapters"])
     def test_adapters(self, sh, database, name):
         code = f"""{USE_NEWEST_PYTHON}; python_compiled_packages; cd clients/python
-                   in_python python_compiled:python pytest tests/test_deferred_annotations.py"""
+                   in_python python_compiled:python pytest tests/test_{{deferred_annotations,template_strings}}.py"""
         sh.run(code, EDITION="extension", expect=r"\d passed")
 
     @pytest.mark.exhaustive

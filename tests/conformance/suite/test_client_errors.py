@@ -1,10 +1,7 @@
 """What a 4xx response does to the handler's writes in transaction mode."""
 
 import pytest
-from support import NODE, PYTHON, VIOLATION, Client, until
-
-UNDECIDED = 500, "configuration"
-ENTRY = "troubleshooting.md#a-4xx-response-follows-a-write"
+from support import NODE, PYTHON, VIOLATION, Client
 
 
 @pytest.fixture(params=["status", "raises"], ids=["returned", "raised"])
@@ -71,21 +68,30 @@ def test_only_commit_keeps_the_writes_in_axum(client, key):
 
 @pytest.mark.only(*NODE)
 @pytest.mark.parametrize("key", ["k", None])
-def test_plain_pool_must_choose_what_a_sent_response_does(client, app, key):
-    assert client.send(key=key, status=403).problem == UNDECIDED
-    until(lambda: ENTRY in app.output())
-    client.assert_rolled_back()
+def test_sent_response_commits_on_a_plain_pool(client, key):
+    assert (client.send(key=key, status=403).status, client.count()) == (403, 1)
+    assert client.send(key=key).replayed == bool(key)
 
 
 @pytest.mark.only(*PYTHON, *NODE)
-def test_required_route_must_choose(client, app, committing, ending):
-    response = client.send(f"{committing}required", **{ending: 403})
+def test_required_route_keeps_the_committed_writes(client, app, committing, ending):
+    assert client.send(f"{committing}required", **{ending: 403}).status == 403
     if is_undone_without_a_key(app, ending):
-        assert response.status == 403
-    else:
-        assert response.problem == UNDECIDED
-        until(lambda: ENTRY in app.output())
-    client.assert_rolled_back(f"{committing}required")
+        return client.assert_rolled_back(f"{committing}required")
+    retry = client.send(f"{committing}required")
+    assert (retry.status, retry.replayed, client.count()) == (403, True, 1)
+
+
+@pytest.mark.only(*PYTHON, *NODE)
+@pytest.mark.parametrize("kind", ["caught", "caught orm"])
+@pytest.mark.parametrize("status", [201, 409])
+def test_failed_statement_has_the_same_effect_with_a_key(client, app, database, committing, kind, status):
+    if app.name == "django_atomic" and status == 201:
+        pytest.skip("without a key, the view's success hides the rollback")
+    without_key, plan = Client(app, database), {"then": [(kind, VIOLATION)], "status": status}
+    expected = without_key.send(f"{committing}default", key=None, **plan).status
+    assert client.send(f"{committing}default", **plan).status == expected == status
+    assert client.count() == without_key.count()
 
 
 def test_option_rolls_back(client, ending):
