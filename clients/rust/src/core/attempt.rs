@@ -15,8 +15,8 @@ use crate::database::statements::{self, OUTCOME};
 use crate::database::transaction::{self, Transaction};
 use crate::database::{BoxError, Completion, Detail, Error, IntoCompletion, Key, Outcome, checks, claim_slot, json};
 
-const AFTER_VERDICT: &str = "someone else has finished the attempt more than one lease after this run began, so \
-    record was rolled back; a retry gets the stored response";
+const AFTER_VERDICT: &str = "someone else has finished the attempt after this run's lease ended, so record was \
+    rolled back; a retry gets the stored response";
 
 /// The argument of the callback that calls the provider.
 #[derive(Clone, Debug)]
@@ -89,8 +89,8 @@ impl<E: Into<BoxError>> From<E> for Failure {
 /// the response is stored on a new one; `record` runs at most once.
 ///
 /// `record` can run after a webhook has completed the attempt and written the same rows, so insert them with
-/// `ON CONFLICT DO NOTHING`. Such a run logs a warning. If anyone else has finished the attempt more than one lease
-/// after this run began, as a recovery does, the writes of `record` are rolled back, and the call fails.
+/// `ON CONFLICT DO NOTHING`. Such a run logs a warning. If anyone else has finished the attempt after this run's
+/// lease ended, as a recovery does, the writes of `record` are rolled back, and the call fails.
 ///
 /// A NUL or a lone surrogate in the response is stored and returned as U+FFFD. `record` receives the original.
 ///
@@ -277,7 +277,7 @@ async fn complete<T: DeserializeOwned>(
         // No `guard_record_callback`: its query would keep `record` from choosing an isolation level.
         record(transaction.connection(), &response).await.map_err(failed)?;
         transaction.verify_and_reset().await?;
-        let columns = format!("{OUTCOME}, pg_catalog.date_part('epoch', completed_at) AS finished_at");
+        let columns = format!("{OUTCOME}, {}", statements::microseconds("completed_at", "finished_at"));
         let finish = statements::finish(&worker.key, &columns, encoded, Some(&worker.token));
         let row = finish.fetch_one(transaction.connection()).await?;
         // A `record` that writes nothing stands for none, and cannot double any rows.

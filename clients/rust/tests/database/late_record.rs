@@ -15,8 +15,10 @@ async fn until_first_lease_has_ended(database: &Database) {
 }
 
 async fn verdict(database: &Database) {
-    until_first_lease_has_ended(database).await;
+    // This ends the renewals.
     database.text(&format!("SELECT idempotency.mark_attempt_unknown('ada', 'order:v1', 'k', token) {ATTEMPT}")).await;
+    let lease_end = database.text("SELECT clock_timestamp() + interval '20 ms'").await;
+    database.until(&format!("SELECT clock_timestamp() > '{lease_end}'"), "true").await;
     database.text("SELECT idempotency.reconcile_attempt('ada', 'order:v1', 'k', 'completed', 'found', '7')").await;
 }
 
@@ -64,6 +66,18 @@ async fn empty_record_after_a_verdict_succeeds() {
 async fn record_after_a_faster_webhook_commits() {
     let database = Database::new(1).await;
     pay(&database, Duration::from_secs(3600), webhook(&database), true).await.unwrap();
+    assert_eq!(database.take_orders().await, ["credit"]);
+}
+
+#[tokio::test]
+async fn record_after_a_webhook_during_a_renewed_lease_commits() {
+    let database = Database::new(1).await;
+    let late_webhook = async {
+        let is_renewed = "clock_timestamp() BETWEEN created_at + interval '1 s' AND lease_until - interval '0.8 s'";
+        database.until(&format!("SELECT {is_renewed} {ATTEMPT}"), "true").await;
+        webhook(&database).await;
+    };
+    pay(&database, Duration::from_secs(1), late_webhook, true).await.unwrap();
     assert_eq!(database.take_orders().await, ["credit"]);
 }
 
