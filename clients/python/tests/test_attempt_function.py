@@ -177,7 +177,7 @@ COMPLETE = """SELECT idempotency.complete_attempt(names.scope, names.operation, 
                      idempotency.find_attempt(names.scope, names.operation, names.key)"""
 
 
-def test_record_is_rolled_back_if_another_worker_finishes_after_the_first_lease(subject):
+def test_record_is_rolled_back_if_another_worker_finishes_after_the_lease(subject):
     def call(_):
         subject.select(COMPLETE)
         move = "UPDATE idempotency.idempotency_record SET completed_at = completed_at + '1 minute' WHERE scope = %s"
@@ -194,4 +194,18 @@ def test_record_is_rolled_back_if_another_worker_finishes_after_the_first_lease(
 def test_record_commits_after_a_webhook_that_was_merely_faster(subject):
     outcome = subject.attempt(lambda _: subject.select(COMPLETE) and "AB12", "book:v1", record=subject.write)
     assert outcome.response == "AB12"
+    assert subject.count() == 1
+
+
+@pytest.mark.parametrize("subject", ["psycopg", "django", "asyncpg"], indirect=True)
+def test_record_commits_after_a_webhook_during_a_renewed_lease(subject):
+    def call(_):
+        record = "FROM idempotency.idempotency_record WHERE scope = %s"
+        first_end = subject.select(f"SELECT lease_until::text {record}")
+        is_renewed = f"SELECT now() > '{first_end}' AND lease_until > now() + '0.25 s' {record}"
+        subject.until(lambda: subject.select(is_renewed))
+        subject.select(COMPLETE)
+        return "AB12"
+
+    assert subject.attempt(call, "book:v1", record=subject.write, lease=0.5).response == "AB12"
     assert subject.count() == 1
