@@ -346,6 +346,46 @@ def test_commits_stay_after_a_failed_statement(adapter, database, status, write)
     compare(database, adapter(after_a_violation(status, write)), status, "a")
 
 
+@pytest.mark.parametrize("earlier_commits", [[], ["a"]])
+def test_commit_in_after_request_still_fails_after_a_failed_flush(database, earlier_commits):
+    def handler(session):
+        for item in earlier_commits:
+            add(session, item)
+            session.commit()
+        session.add(Entry(item=None))
+        with suppress(exc.IntegrityError):
+            session.flush()
+
+    @(app := flask_app(handler)).after_request
+    def commit(response):
+        if response.status_code < 400:
+            app.session.commit()
+        return response
+
+    compare(database, send_to(app), 500, earlier_commits, stored=False, keyed_rows="")
+
+
+@pytest.mark.parametrize("app", [flask_app, fastapi_app])
+def test_commit_of_an_aborted_transaction_undoes_only_that_transaction(database, app):
+    def handler(session):
+        add(session)
+        session.commit()
+        add(session, "b")
+        with suppress(exc.DataError):
+            session.execute(text("SELECT 1 / 0"))
+        session.commit()
+
+    compare(database, send_to(app(handler)), 201, "a")
+
+
+def test_release_of_an_aborted_savepoint_still_fails(database):
+    def handler(session):
+        with session.begin_nested(), suppress(exc.DataError):
+            session.execute(text("SELECT 1 / 0"))
+
+    compare(database, send_to(flask_app(handler)), 500, "", stored=False)
+
+
 @only(DJANGO)
 def test_failed_statement_after_a_function_that_cannot_write(adapter, database):
     compare(database, adapter(after_a_violation(403, "SELECT random()")), 403, "", stored=False)

@@ -15,11 +15,10 @@ from typing import Any
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.engine.default import DefaultDialect
 
-from .._core.guard.rules import Guard
-from .._core.guard.sqlalchemy import note_unsent
+from .._core.guard.sqlalchemy import SqlAlchemyGuard, note_unsent
 from .._database.drivers import SqlAlchemy
 from .._database.round_trips import pipeline
-from .._database.statements import IDLE, IN_TRANSACTION, Call, Row
+from .._database.statements import ABORTED, IDLE, IN_TRANSACTION, Call, Row
 from .._support.patches import patch
 
 # SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
@@ -35,7 +34,7 @@ class RequestConnection(SqlAlchemy):
     The first call must be the reservation. Call `detach` before the connection is used for anything else.
     """
 
-    def __init__(self, connection: Connection, guard: Guard, *, is_private: bool) -> None:
+    def __init__(self, connection: Connection, guard: SqlAlchemyGuard, *, is_private: bool) -> None:
         """With `is_private`, the handler reaches the connection only after its session has begun a savepoint."""
         super().__init__(connection)
         self.guard, self.is_private = guard, is_private
@@ -82,6 +81,13 @@ class RequestConnection(SqlAlchemy):
             and not guard.settings.may_be_read_only
         )
 
+    def commits_aborted_transaction(self) -> bool:
+        """Whether a RELEASE stands for the session's COMMIT, which the server would turn into a rollback."""
+        guard = self.guard
+        if not guard.emulates_commits or guard.status() != ABORTED or not guard.session:
+            return False
+        return len(guard.history.savepoint_names()) == 1 and not guard.session.get_nested_transaction()
+
     def intercept(self, sql: str, values: Any) -> bool:
         """Sends the reservation in a pipeline with the session's first SAVEPOINT. Returns False if it has not."""
         call, self._has_savepoint = self._reserve_call, False
@@ -113,8 +119,14 @@ def _send_or_skip(sql: str, execute: Callable[..., None], dialect: object, conne
         connection.exec_driver_sql(sql)  # SQLAlchemy would compile its own statement each time.
 
 
+def _release(execute: Callable[..., None], dialect: Any, connection: Connection, name: str) -> None:
+    if (request := _requests.get(connection)) and request.commits_aborted_transaction():
+        dialect.do_rollback_to_savepoint(connection, name)
+    _send_or_skip(_RELEASE, execute, dialect, connection, name)
+
+
 patch(DefaultDialect, "do_savepoint", partial(_send_or_skip, _SAVEPOINT))
-patch(DefaultDialect, "do_release_savepoint", partial(_send_or_skip, _RELEASE))
+patch(DefaultDialect, "do_release_savepoint", _release)
 
 
 @event.listens_for(Engine, "do_execute")

@@ -95,7 +95,9 @@ def _prepare(route: Route, get_session: Callable[[], Session], scope: Callable[[
             return None
     if session is not get_session():
         raise ConfigurationError("session must return the request's session, as a scoped_session does")
-    return SessionReservation(session, route, report, route_name(), joins_block=not database.in_block())
+    reservation = SessionReservation(session, route, report, route_name(), joins_block=not database.in_block())
+    reservation.cleanup_decides_status = True
+    return reservation
 
 
 def _begin(reservation: SessionReservation) -> http.Response | None:
