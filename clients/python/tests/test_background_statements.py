@@ -1,12 +1,13 @@
 """If a call succeeds, its work has committed, even if a statement that its callback has left running fails."""
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 from threading import Thread
 
 import pg_idempotency as package
 import psycopg
 import psycopg2.extensions
+import psycopg2.extras
 import pytest
 from sqlalchemy import create_engine, event
 from sqlalchemy.orm import Session
@@ -20,6 +21,7 @@ CALLS = {
     "record": lambda subject, work: subject.attempt(lambda _: 1, record=work),
 }
 calls = pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+psycopg2_only = pytest.mark.parametrize("subject", ["psycopg2"], indirect=True)
 
 
 @calls
@@ -41,35 +43,69 @@ def test_task_fails_directly_before_the_commit(subject, call):
     assert subject.count() == 0
 
 
-@calls
-@pytest.mark.parametrize("subject", ["psycopg2"], indirect=True)
-@pytest.mark.parametrize("has_session", [False, True])
-def test_thread_of_psycopg2_waits_for_the_commit(subject, call, has_session):
-    def audit():
-        with suppress(psycopg2.DataError):
-            raw.cursor().execute(FAILURE)
+@pytest.fixture(params=["driver", "session"])
+def raw(request, subject):
+    """The psycopg2 connection of `subject`. Its commit() first calls `before_commit`."""
 
     class Connection(psycopg2.extensions.connection):
+        before_commit = None
+
         def commit(self):
-            if threads and not threads[0].ident:
-                threads[0].start()
-                threads[0].join(0.02)
+            if self.before_commit:
+                self.before_commit()
             super().commit()
 
+    subject.connection.close()
+    with closing(Connection("user=shop")) as raw:
+        subject.connection = raw
+        if request.param == "session":
+            engine = create_engine("postgresql+psycopg2://", creator=lambda: raw)
+            subject.kind, subject.connection = "sqlalchemy session", Session(engine)
+        yield raw
+        subject.connection.close()
+
+
+def fail_unseen(connection):
+    with suppress(psycopg2.DataError):
+        connection.cursor(cursor_factory=psycopg2.extras.RealDictCursor).execute(FAILURE)
+
+
+@calls
+@psycopg2_only
+def test_psycopg2_has_committed_before_a_failure_in_the_drivers_commit(subject, raw, call):
     def work(*_):
         subject.write()
-        threads.append(Thread(target=audit))
+        raw.before_commit = lambda: fail_unseen(raw)
 
-    threads, raw = [], Connection("user=shop")
-    subject.connection.close()
-    subject.connection = raw
-    if has_session:
-        engine = create_engine("postgresql+psycopg2://", creator=lambda: raw, pool_reset_on_return=None)
-        subject.kind, subject.connection = "sqlalchemy session", Session(engine)
     call(subject, work)
-    threads[0].join()
-    raw.close()
     assert subject.count() == 1
+
+
+@psycopg2_only
+def test_psycopg2_reports_a_failure_after_the_last_statement(subject, raw, monkeypatch):
+    def failing(row):
+        fail_unseen(raw)
+        return row
+
+    monkeypatch.setattr(package.Outcome, "of", failing)
+    with pytest.raises(package.ConfigurationError, match="nothing was committed"):
+        subject.once(subject.write)
+    assert subject.count() == 0
+
+
+@psycopg2_only
+def test_executemany_of_psycopg2_can_wait_for_another_threads_query(subject):
+    def parameters():
+        thread = Thread(target=subject.execute, args=["SELECT 1"])
+        thread.start()
+        thread.join(5)
+        assert not thread.is_alive()
+        yield [1]
+
+    def work(connection):
+        connection.cursor().executemany("SELECT %s", parameters())
+
+    assert subject.once(work).state == "completed"
 
 
 @pytest.mark.parametrize("subject", ["sqlalchemy session"], indirect=True)

@@ -5,22 +5,31 @@ nor psycopg2 reports.
 """
 
 from collections.abc import Generator, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
-from typing import Any
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from typing import Any, cast
 
-from ..._database.drivers import is_instance
+from ..._database.drivers import AsyncDriver, Django, Driver, Psycopg2, is_instance
 from ..._database.statements import ABORTED, IDLE
-from .driver import observe, statement_lock
+from ..._database.status import transaction_status
+from ..._support.replaced import replaced
 from .rules import Guard, unsupported
 
+_ROLLED_BACK = "a statement failed after the callback had returned, so nothing was committed"
 
-def confirming_commit(connection: object) -> AbstractContextManager[None]:
+
+def confirming_commit(database: Driver | AsyncDriver, guard: Guard) -> AbstractContextManager[None]:
     """Encloses the package's last statement and the end of the transaction."""
+    connection = guard.raw_connection
     if is_instance(connection, "psycopg", "BaseConnection"):
         return _checking_status(connection)
-    if is_instance(connection, "psycopg2.extensions", "connection"):
-        return _delaying_other_threads(connection)
-    return nullcontext()
+    if not is_instance(connection, "psycopg2.extensions", "connection"):
+        return nullcontext()
+    if isinstance(database, Django):
+        return _checking_tag(connection, database.connection, "commit", database.connection.wrap_database_errors)
+    if isinstance(database, Psycopg2):
+        return _checking_tag(connection, database, "commit_open_transaction", nullcontext())
+    # SQLAlchemy commits through its pool's proxy.
+    return _checking_tag(connection, cast(Any, guard).connection.connection, "commit", nullcontext())
 
 
 @contextmanager
@@ -45,15 +54,37 @@ def _checking_status(connection: Any) -> Iterator[None]:
         if vars(connection).get("wait") is wait:  # A pool may have given the connection to another call.
             vars(connection).pop("wait", None)
     if last_statuses[:1] == [ABORTED]:
-        raise unsupported("a statement failed after the callback had returned, so nothing was committed")
+        raise unsupported(_ROLLED_BACK)
 
 
-@contextmanager
-def _delaying_other_threads(connection: object) -> Iterator[None]:
-    """psycopg2 has no such hook, so another thread's statement runs before the package's last one, or after COMMIT."""
-    with ExitStack() as exit_stack:
-        idle = Guard()
-        idle.driver_connection = connection
-        observe(idle, exit_stack)  # New cursors must keep taking the lock.
-        with statement_lock(connection):
-            yield
+def _checking_tag(
+    connection: Any, owner: Any, method: str, translating_errors: AbstractContextManager[object]
+) -> AbstractContextManager[None]:
+    """Makes the next call of the owner's method commit on a cursor, because only there does psycopg2 show the tag.
+
+    The driver must still end a transaction itself, so it gets an empty one, at the cost of a round trip.
+    """
+    commit, is_first = getattr(owner, method), True
+
+    def confirmed_commit() -> None:
+        nonlocal is_first
+        must_check, is_first = is_first and transaction_status(connection) != IDLE, False
+        try:
+            with translating_errors:
+                if must_check and _commit_and_chain(connection) != "COMMIT":
+                    raise unsupported(_ROLLED_BACK)
+        except Exception:
+            with suppress(Exception):  # The connection may be lost. Django's rollback also drops on_commit callbacks.
+                getattr(owner, "rollback", connection.rollback)()
+            raise
+        commit()
+
+    return replaced(owner, method, confirmed_commit)
+
+
+def _commit_and_chain(connection: Any) -> str:
+    from psycopg2 import extensions  # type: ignore[import-untyped]
+
+    with connection.cursor(cursor_factory=extensions.cursor) as cursor:
+        cursor.execute("COMMIT AND CHAIN")
+        return str(cursor.statusmessage)
