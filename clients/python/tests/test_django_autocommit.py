@@ -1,6 +1,9 @@
 """In a Django view, a failure undoes only one statement or the outermost atomic block, as it does without a key."""
 
+import subprocess
+import sys
 from contextlib import nullcontext, suppress
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -76,6 +79,34 @@ def committed_block():
     fail()
 
 
+def callback_of_a_committed_block():
+    entry = add("b")
+    add()
+    with transaction.atomic(), transaction.atomic(savepoint=False):
+        transaction.on_commit(lambda: events.append("kept"))
+        entry.delete()
+    with pytest.raises(IntegrityError):
+        Entry.objects.bulk_create([Entry(item="a")])
+
+
+def streamed_write():
+    Entry.objects.count()
+    with connection.cursor() as cursor:
+        list(cursor.stream("INSERT INTO entry (item) VALUES ('a') RETURNING id"))
+    fail()
+
+
+def write_of_an_execute_wrapper():
+    def audit(execute, *arguments):
+        result = execute(*arguments)
+        connection.connection.execute("INSERT INTO entry (item) VALUES ('a')")
+        return result
+
+    with connection.execute_wrapper(audit):
+        Entry.objects.count()
+    fail()
+
+
 def open_savepoint():
     Entry.objects.count()
     savepoint = transaction.savepoint()
@@ -140,6 +171,9 @@ def binding(request, monkeypatch):
         block_without_a_savepoint,
         block_without_a_statement,
         committed_block,
+        callback_of_a_committed_block,
+        streamed_write,
+        write_of_an_execute_wrapper,
         open_savepoint,
         failed_executemany,
         failed_copy,
@@ -178,18 +212,17 @@ def test_savepoints_do_not_accumulate(database):
     assert serve(handler)(new_key()).content == b"1"
 
 
-def test_savepoint_follows_only_writes_and_adds_no_round_trip(wire, binding):
+def test_savepoint_adds_no_round_trip(wire, binding):
     def handler():
         Entry.objects.count()
         Entry.objects.bulk_create([Entry(item="a")])
-        Entry.objects.count()
         Entry.objects.count()
 
     with django(wire, "psycopg", handler) as send:
         assert send(new_key()).status_code == 201
     # psycopg's pipeline sends a Flush directly after its Sync, without waiting in between.
     sent = outline([statements for statements in wire.take() if statements])
-    assert sent.endswith("reserve SAVEPOINT+SELECT INSERT RELEASE+SAVEPOINT+SELECT SELECT complete COMMIT")
+    assert sent.endswith("reserve SAVEPOINT+SELECT RELEASE+SAVEPOINT+INSERT RELEASE+SAVEPOINT+SELECT complete COMMIT")
 
 
 def test_query_log_has_only_the_views_statement(database):
@@ -199,3 +232,12 @@ def test_query_log_has_only_the_views_statement(database):
         return log[0]["sql"]
 
     assert serve(handler)(new_key()).content == b"SELECT 1"
+
+
+@pytest.mark.parametrize(
+    "case", ["unseen_write_in_a_failed_block", "failed_executemany", "drivers_executemany", "failure_before_commit"]
+)
+def test_with_psycopg2(database, case):
+    """Django chooses its driver once per process."""
+    database.execute("DELETE FROM entry")
+    subprocess.run([sys.executable, Path(__file__).with_name("django_psycopg2.py"), case], check=True, timeout=60)
