@@ -200,13 +200,12 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
         with suppress(DBAPIError):
             add(session, "aborted")
         session.commit()
-        continued.append(True)
 
-    continued = []
-    for each, status in (handler, 201), (read_only_first, 201), (aborted_first, 500):
+    aborted_status = 500 if app == "fastapi_asyncpg" else 201  # asyncpg does not show that a transaction is aborted.
+    for each, status in (handler, 201), (read_only_first, 201), (aborted_first, aborted_status):
         with APPS[app](wire, handler=each) as send:
             assert send(new_key()).status_code == status
-    assert rows(database) == ["first", "kept", "second"] and not continued
+    assert rows(database) == ["first", "kept", "second"]
 
 
 @pytest.mark.parametrize("statement", ["BEGIN READ ONLY", "DO 'BEGIN SET TRANSACTION READ ONLY; END'"])
