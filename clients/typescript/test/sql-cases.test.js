@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { mayWrite, releasesSessionLock, takesSessionLock } from '../dist/database/sql-text/access.js';
+import { accessOf, mayWriteUntagged, releasesSessionLock, takesSessionLock } from '../dist/database/sql-text/access.js';
 import { parse } from '../dist/database/sql-text/commands.js';
 
 const { cases } = JSON.parse(readFileSync(new URL('../../sql_cases.json', import.meta.url), 'utf8'));
@@ -28,7 +28,7 @@ for (const { sql, ...expected } of cases) {
     const decidesWrites = !expected.takes_session_lock && !expected.releases_session_lock;
     const found = {
       control: commands.flatMap(({ kind }) => CONTROL[kind] ?? []),
-      may_write: decidesWrites && mayWrite(sql),
+      may_write: decidesWrites && (accessOf(sql).writes || mayWriteUntagged(sql)),
       takes_session_lock: takesSessionLock(sql),
       releases_session_lock: releasesSessionLock(sql),
       settings: commands.flatMap(({ assignments = [] }) => assignments.map(({ name, isLocal }) => [name, isLocal])),

@@ -4,7 +4,14 @@ import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import Cursor from 'pg-cursor';
-import { afterCommit, configureOperation, InProgressError, once, ResponseNotStoredError } from 'pg-idempotency';
+import {
+  afterCommit,
+  configureOperation,
+  InProgressError,
+  once,
+  ResponseNotStoredError,
+  transactionOf,
+} from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/fetch';
 import { httpError, inTransaction } from '../comparison/queries.js';
 import { insert, items, select } from '../support/database.js';
@@ -321,18 +328,6 @@ describe('a failed statement undoes only itself', () => {
     });
   });
 
-  test("or the handler's transaction, although a read on the pool has overlapped that", async () => {
-    const rows = await rowsAfter(async ({ db, write }) => {
-      await write('a');
-      await inTransaction(db, async (client) => {
-        await write('undone', client);
-        await db.query('SELECT 1');
-        await client.query("SELECT fail('23505')");
-      }).catch(ignore);
-    });
-    assert.deepEqual(rows, ['a']);
-  });
-
   test('and a read on the pool does not prolong a read-only transaction', async () => {
     const read = (db) => inTransaction(db, () => db.query('SELECT 1'), 'BEGIN READ ONLY');
     assert.deepEqual(await rowsAfter(({ db, write }) => read(db).then(() => write('a'))), ['a']);
@@ -347,6 +342,45 @@ describe('a failed statement undoes only itself', () => {
         assert.ok((await db.query(LOCKS)).rowCount < 5);
       }),
     );
+  });
+});
+
+describe("a handler's ROLLBACK", () => {
+  const rollBack = (db, work = (client) => client.query('SELECT 1')) => inTransaction(db, work, 'BEGIN', 'ROLLBACK');
+
+  test('keeps the write of an earlier SELECT from a view', async () => {
+    async function handler({ db, respond }) {
+      await db.query('SELECT * FROM placing');
+      await rollBack(db);
+      respond(201);
+    }
+    const { send, rows, customer } = await route('express', handler, { pool: wrapper });
+    await pool.query(`CREATE VIEW placing AS SELECT place('${customer}', 'a')::text`);
+    assert.equal((await send({ key })).status, 201);
+    assert.deepEqual(await rows(), ['a']);
+  });
+
+  for (const lock of ['SELECT FROM wallets FOR UPDATE', 'SELECT pg_advisory_xact_lock(1)']) {
+    test(`keeps the lock of an earlier ${lock}`, async () => {
+      const LOCKS = `SELECT FROM pg_locks WHERE pid = pg_backend_pid()
+                       AND (relation = 'wallets'::regclass OR (locktype = 'advisory' AND objid = 1))`;
+      async function handler({ request, respond }) {
+        const db = transactionOf(request);
+        await db.query(lock);
+        await rollBack(db);
+        respond(201, (await db.query(LOCKS)).rowCount);
+      }
+      const { send } = await route('express', handler, { pool: wrapper });
+      assert.equal((await send({ key })).body, '1');
+    });
+  }
+
+  test('is rejected if it would undo a SELECT on the pool, which may have written', async () => {
+    const overlap = (db) => rollBack(db, (client) => client.query('SELECT 1').then(() => db.query('SELECT 2')));
+    const handler = ({ db, respond }) => overlap(db).then(() => void respond(201));
+    const { send, logged } = await route('express', handler, { pool: wrapper });
+    assert.equal((await send({ key })).status, 500);
+    assert.match(logged[0].message, /would also undo/);
   });
 });
 

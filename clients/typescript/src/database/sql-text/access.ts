@@ -42,20 +42,6 @@ const NOT_CALLS = new Set(
   row_to_json hashtext pg_advisory_xact_lock pg_try_advisory_xact_lock`.split(/\s+/),
 );
 
-/** Splitting a query into tokens costs about as much as sending it, and applications repeat their queries. */
-const knownReads = new Set<string>();
-const MAX_KNOWN_READS = 1000;
-const MAX_KNOWN_LENGTH = 4096;
-
-/** Whether a query can change rows or the schema. An unknown command or function can. */
-export function mayWrite(text: string): boolean {
-  if (knownReads.has(text)) return false;
-  if (tokenize(text).some(statementMayWrite)) return true;
-  if (knownReads.size >= MAX_KNOWN_READS) knownReads.clear();
-  if (text.length <= MAX_KNOWN_LENGTH) knownReads.add(text);
-  return false;
-}
-
 /** Like `MAY_WRITE_UNTAGGED`, but not misled by keywords, strings or built-in functions. Too slow for every query. */
 export const mayWriteUntagged = (text: string): boolean =>
   tokenize(text).some((tokens) => !TAGGED_WRITES.has(tokens[0]) && statementMayWrite(tokens));
