@@ -7,6 +7,7 @@ import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { isPromise } from '../support/realms.js';
 import { TransactionRoute } from '../transaction/route.js';
+import { isFailing, watchErrorHandlers } from './error-handlers.js';
 import { isNextError, isRouter, toError } from './next.js';
 
 declare global {
@@ -30,6 +31,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
   options: RouteOptions<Request>,
 ): RequestHandler<Params, ResBody, ReqBody, Query> {
   const route = new TransactionRoute(options);
+  const watchesErrors = isRouter(handler) && route.settings.clientErrors === 'roll back if thrown';
   return (request, response, leave) => {
     const outer = enclosingOf(request);
     const next: NextFunction = (error?: unknown) => {
@@ -37,6 +39,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       leave(error);
     };
     const exchange = new NodeExchange(request as unknown as Request, response);
+    if (watchesErrors && outer?.hasTransaction) watchErrorHandlers(handler); // The outer adapter cannot see this router.
     if (route.bypasses(exchange)) return handler(request, response, next);
     const routerNext = request.next;
     const outerRoute: unknown = request.route;
@@ -56,6 +59,8 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       bypass: () => void call().catch((error: unknown) => next(toError(error))),
       fail: forward,
       start(raise, run) {
+        if (watchesErrors) watchErrorHandlers(handler);
+        run.hasInnerError = () => isFailing(request);
         /** The handler's `next`. */
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {

@@ -1,0 +1,91 @@
+// On a plain pool, throwing rolls back even if the error handler runs inside the adapter.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { describe, test } from 'node:test';
+import express from 'express';
+import Fastify from 'fastify';
+import { Hono } from 'hono';
+import { transactionalPool, transactionOf } from 'pg-idempotency';
+import { captureBody, idempotency } from 'pg-idempotency/express';
+import { idempotency as forFastify } from 'pg-idempotency/fastify';
+import { idempotency as forHono } from 'pg-idempotency/hono';
+import { httpError } from '../comparison/queries.js';
+import { atEnd, count, insert, newPool } from '../support/database.js';
+
+const pool = newPool();
+const KEY = { 'idempotency-key': 'k' };
+
+/** Returns an adapter's options for a new customer, and a handler that writes and throws 404. */
+function setUp() {
+  const customer = randomUUID();
+  const write = (request) => transactionOf(request).query(insert(customer));
+  const fail = (request) => write(request).then(() => Promise.reject(httpError(404)));
+  return { options: { pool, mode: 'transaction', scope: () => customer }, write, fail, rows: () => count(customer) };
+}
+
+describe('express', () => {
+  const onError = (error, req, res, next) => (res.headersSent ? next(error) : res.sendStatus(error.status));
+
+  /** `build` fills a router that is already wrapped. */
+  async function send(build, headers, overrides) {
+    const { options, write, fail, rows } = setUp();
+    const [api, idempotent] = [express.Router(), idempotency({ ...options, ...overrides })];
+    const server = express().use(captureBody, idempotent(api)).listen(0, '127.0.0.1');
+    atEnd(() => server.close().closeAllConnections());
+    build(api, (req, res, next) => fail(req).catch(next), { idempotent, write });
+    await once(server, 'listening');
+    const { status } = await fetch(`http://127.0.0.1:${server.address().port}/`, { method: 'POST', headers });
+    return { status, rows: await rows() };
+  }
+
+  const PLACES = {
+    'the router': (api, fail) => api.post('/', fail).use(onError),
+    'the route': (api, fail) => api.post('/', fail, onError),
+    'an inner router': (api, fail) => api.use(express.Router().post('/', fail).use(onError)),
+    'an inner application': (api, fail) => api.use(express().post('/', fail).use(onError)),
+    "an inner adapter's router": (api, fail, { idempotent }) =>
+      api.use(idempotent(express.Router().post('/', fail).use(onError))),
+  };
+  for (const [place, build] of Object.entries(PLACES)) {
+    for (const headers of [KEY, {}]) {
+      test(`an error handler on ${place} rolls back, with the headers ${JSON.stringify(headers)}`, async () => {
+        assert.deepEqual(await send(build, headers), { status: 404, rows: 0 });
+      });
+    }
+  }
+
+  for (const [name, overrides] of Object.entries({
+    'rollbackClientErrors: false': { rollbackClientErrors: false },
+    'a transactionalPool': { pool: transactionalPool(pool) },
+  })) {
+    test(`the write stays with ${name}`, async () => {
+      assert.deepEqual(await send(PLACES['the router'], KEY, overrides), { status: 404, rows: 1 });
+    });
+  }
+
+  test('a 4xx commits if it is sent after an error handler has resumed the request', async () => {
+    const build = (api, _, { write }) =>
+      api
+        .use((req, res, next) => next(new Error('no session')))
+        .use((error, req, res, next) => next())
+        .post('/', (req, res) => write(req).then(() => res.sendStatus(403)));
+    assert.deepEqual(await send(build, KEY), { status: 403, rows: 1 });
+  });
+});
+
+test("fastify: a route's errorHandler rolls back", async () => {
+  const { options, fail, rows } = setUp();
+  const errorHandler = (error, request, reply) => reply.code(error.status).send();
+  const app = Fastify().post('/', forFastify(options)({ errorHandler }), fail);
+  assert.equal((await app.inject({ method: 'POST', url: '/', headers: KEY })).statusCode, 404);
+  assert.equal(await rows(), 0);
+});
+
+test("hono: an inner application's onError rolls back", async () => {
+  const { options, fail, rows } = setUp();
+  const api = new Hono().post('/', fail).onError((error, c) => c.body(null, error.status));
+  const app = new Hono().use(forHono(options)()).route('/', api);
+  assert.equal((await app.request('/', { method: 'POST', headers: KEY })).status, 404);
+  assert.equal(await rows(), 0);
+});
