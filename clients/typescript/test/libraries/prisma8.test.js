@@ -31,7 +31,7 @@ async function route(handler) {
   const create = (item, on = db) => on.orm.public.Order.create(newOrder(customer, item));
   const options = { pool, mode: 'transaction', scope: () => customer, log: ignore };
   const send = await serve('express', (context) => handler({ ...context, db, pool, create }), options);
-  return { send, original, create, rows: () => items(customer) };
+  return { send, original, pool, create, rows: () => items(customer) };
 }
 
 async function lossListeners(pool) {
@@ -117,4 +117,17 @@ test("classify() recognizes the server's error", async () => {
 test('a client in place of the pool is rejected with the remedy', async () => {
   const db = postgres({ contract, pg: newPool() });
   await assert.rejects(consume(db, randomUUID(), 'm', null, assert.fail), /with Prisma 8, pass the pool/);
+});
+
+test("an application's release listeners see only real releases", async () => {
+  const { send, original, pool } = await route(({ create, respond }) => create('a').then(() => respond(201)));
+  const lastUsed = new Map();
+  let busy = 0;
+  pool.on('acquire', () => busy++);
+  pool.on('connect', (client) => lastUsed.set(client, Date.now()));
+  pool.on('release', (error, client) => lastUsed.set(client, Date.now()));
+  pool.on('release', (error, client) => (busy--, lastUsed.set(client, Date.now())));
+  assert.equal((await send({ key: 'k' })).status, 201);
+  assert.equal(busy, 0);
+  assert.equal(lastUsed.size, original.totalCount);
 });
