@@ -6,7 +6,6 @@ import type { Run } from './run.js';
 
 export interface Exchange<Request> extends Incoming<Request> {
   receiveBody(maxBytes: number): Promise<void>;
-  hasClientLeft(): boolean;
   /** Starts the handler, and reports its response or error to `run`. */
   start(run: Run): void;
   /**

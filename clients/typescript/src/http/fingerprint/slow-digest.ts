@@ -1,12 +1,14 @@
 // The digest of a request with a password. docs/stored-format.md#passwords defines it.
 import { scrypt } from 'node:crypto';
 import { promisify } from 'node:util';
+import { InvalidArgumentError } from '../../database/errors.js';
 import { ignore } from '../../support/warnings.js';
 
 /** The record of a request. The operation is no part of the salt, because records can be copied to another one. */
 export interface Owner {
   scope: string;
   key: string;
+  hasClientLeft?: () => boolean;
 }
 
 const COST = { N: 16384, r: 8, p: 1 };
@@ -24,10 +26,15 @@ function inQueue<T>(name: string | undefined, task: () => Promise<T>): Promise<T
 
 /**
  * Runs one digest at a time, or any caller could occupy the threads that `fs`, `zlib` and `dns.lookup` need. Scopes take
- * turns, so that one caller's backlog does not delay the others.
+ * turns, so that one caller's backlog does not delay the others. Throws if the client has left when its turn comes.
  */
 export async function slowDigest(digest: string, owner?: Owner): Promise<string> {
   const salt = owner ? `${owner.scope}\0${owner.key}` : '';
-  const hash = await inQueue(owner?.scope ?? '', () => inQueue(undefined, () => derive(digest, salt, 32, COST)));
+  const inTurn = (name: string | undefined, task: () => Promise<Buffer>) =>
+    inQueue(name, () => {
+      if (owner?.hasClientLeft?.()) throw new InvalidArgumentError('the client disconnected before its request started');
+      return task();
+    });
+  const hash = await inTurn(owner?.scope ?? '', () => inTurn(undefined, () => derive(digest, salt, 32, COST)));
   return `scrypt:${hash.toString('hex')}`;
 }

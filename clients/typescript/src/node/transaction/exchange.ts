@@ -69,10 +69,6 @@ export class NodeExchange<Request extends object> extends NodeIncoming<Request> 
     return receiveNodeBody(this.raw, maxBytes);
   }
 
-  hasClientLeft(): boolean {
-    return this.response.destroyed || Boolean(this.raw.socket?.destroyed);
-  }
-
   /** Starts buffering the response, and calls the handler in the run's asynchronous context. */
   start(run: Run): void {
     const { raw, reply, held } = this;
