@@ -24,7 +24,8 @@ const { failing, wrapped } = sharedState('express-error-handlers', {
 export const isFailing = (request: object): boolean => failing.has(request);
 
 // Reading `router` throws in Express 4, which has `lazyrouter`.
-const stackOf = (owner: Routing): unknown => owner.stack ?? ('lazyrouter' in owner ? owner._router : owner.router)?.stack;
+const stackOf = (owner: Routing): unknown =>
+  owner.stack ?? ('lazyrouter' in owner ? owner._router : owner.router)?.stack;
 
 /** Wraps each error handler of a router and its descendants once. Call it for each request, because routers can grow. */
 export function watchErrorHandlers(router: object, ancestors: object[] = []): void {

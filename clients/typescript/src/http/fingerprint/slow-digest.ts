@@ -32,7 +32,8 @@ export async function slowDigest(digest: string, owner?: Owner): Promise<string>
   const salt = owner ? `${owner.scope}\0${owner.key}` : '';
   const inTurn = (name: string | undefined, task: () => Promise<Buffer>) =>
     inQueue(name, () => {
-      if (owner?.hasClientLeft?.()) throw new InvalidArgumentError('the client disconnected before its request started');
+      if (owner?.hasClientLeft?.())
+        throw new InvalidArgumentError('the client disconnected before its request started');
       return task();
     });
   const hash = await inTurn(owner?.scope ?? '', () => inTurn(undefined, () => derive(digest, salt, 32, COST)));
