@@ -350,12 +350,12 @@ describe("a handler's ROLLBACK", () => {
 
   test('keeps the write of an earlier SELECT from a view', async () => {
     async function handler({ db, respond }) {
-      await db.query('SELECT * FROM placing');
+      await db.query('SELECT * FROM writing_view');
       await rollBack(db);
       respond(201);
     }
     const { send, rows, customer } = await route('express', handler, { pool: wrapper });
-    await pool.query(`CREATE VIEW placing AS SELECT place('${customer}', 'a')::text`);
+    await pool.query(`CREATE VIEW writing_view AS SELECT place('${customer}', 'a')::text`);
     assert.equal((await send({ key })).status, 201);
     assert.deepEqual(await rows(), ['a']);
   });
