@@ -41,6 +41,7 @@ export function watchErrorHandlers(router: object, ancestors: object[] = []): vo
 function watch(layer: Layer): void {
   const { handle } = layer;
   wrapped.add(layer);
+  // eslint-disable-next-line no-restricted-syntax -- Once per layer.
   layer.handle = (error, request, response, next) => {
     failing.add(request);
     const resume: NextFunction = (passed?: unknown) => {

@@ -60,7 +60,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       fail: forward,
       start(raise, run) {
         if (watchesErrors) watchErrorHandlers(handler);
-        run.hasInnerError = () => isFailing(request);
+        run.hasInnerError = isFailing.bind(undefined, request);
         /** The handler's `next`. */
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {

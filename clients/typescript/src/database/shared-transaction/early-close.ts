@@ -14,10 +14,11 @@ export function watchEarlyClose(submittable: object): () => void {
   const { close } = cursor;
   if (typeof close !== 'function') return ignore;
   let isClosed = false;
-  cursor.close = (...args) => {
+  const noteClose = (...args: unknown[]) => {
     isClosed = true;
     return close.apply(cursor, args);
   };
+  cursor.close = noteClose;
   return () => {
     cursor.close = close;
     if (isClosed) close.call(cursor, ignore);
