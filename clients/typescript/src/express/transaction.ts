@@ -7,7 +7,7 @@ import type { RouteOptions } from '../http/options.js';
 import { NodeExchange } from '../node/transaction/exchange.js';
 import { isPromise } from '../support/realms.js';
 import { TransactionRoute } from '../transaction/route.js';
-import { isFailing, watchErrorHandlers } from './error-handlers.js';
+import { observeErrors, watchErrorHandlers } from './error-handlers.js';
 import { isNextError, isRouter, toError } from './next.js';
 
 declare global {
@@ -60,7 +60,7 @@ export function inTransaction<Params, ResBody, ReqBody, Query>(
       fail: forward,
       start(raise, run) {
         if (watchesErrors) watchErrorHandlers(handler);
-        run.hasInnerError = isFailing.bind(undefined, request);
+        observeErrors(request, run);
         /** The handler's `next`. */
         const onError: NextFunction = (error?: unknown) => {
           if (!isNextError(error)) {

@@ -28,9 +28,9 @@ describe('express', () => {
   const onError = (error, req, res, next) => (res.headersSent ? next(error) : res.sendStatus(error.status));
 
   /** `build` fills a router that is already wrapped. */
-  async function send(build, headers, overrides) {
+  async function send(build, headers, overrides, api = express.Router()) {
     const { options, write, fail, rows } = setUp();
-    const [api, idempotent] = [express.Router(), idempotency({ ...options, ...overrides })];
+    const idempotent = idempotency({ ...options, ...overrides });
     const server = express().use(captureBody, idempotent(api)).listen(0, '127.0.0.1');
     atEnd(() => server.close().closeAllConnections());
     build(api, (req, res, next) => fail(req).catch(next), { idempotent, write });
@@ -63,6 +63,42 @@ describe('express', () => {
       assert.deepEqual(await send(PLACES['the router'], KEY, overrides), { status: 404, rows: 1 });
     });
   }
+
+  const later = (req, res, next) => setImmediate(next);
+  for (const [name, mount] of Object.entries({
+    directly: (inner) => inner,
+    'in another': (inner) => express().use(inner),
+    'in another, after asynchronous middleware': (inner) => express().use(later, inner),
+  })) {
+    test(`an error handler rolls back on an application that is mounted ${name}`, async () => {
+      const build = (api, fail) => api.use(mount(express().post('/', fail).use(onError)));
+      assert.deepEqual(await send(build, KEY, {}, express()), { status: 404, rows: 0 });
+    });
+  }
+
+  const after = (query) => (error, req, res, next) => query(req).then(() => onError(error, req, res, next));
+  const quiet = { log() {} };
+  for (const headers of [KEY, {}]) {
+    const suffix = `, with the headers ${JSON.stringify(headers)}`;
+
+    test(`an error handler's write stays if nothing must be rolled back${suffix}`, async () => {
+      const build = (api, _, { write }) => api.post('/', (req, res, next) => next(httpError(403))).use(after(write));
+      assert.deepEqual(await send(build, headers), { status: 403, rows: 1 });
+    });
+
+    test(`a 4xx does not hide the loss of an error handler's write${suffix}`, async () => {
+      const build = (api, fail, { write }) => api.post('/', fail).use(after(write));
+      assert.deepEqual(await send(build, headers, quiet), { status: 500, rows: 0 });
+    });
+  }
+
+  test("neither an error handler's read nor the handler's running write changes the status", async () => {
+    const build = (api, _, { write }) =>
+      api
+        .post('/', (req, res, next) => (void write(req), next(httpError(404))))
+        .use(after((req) => transactionOf(req).query("SELECT lower('A')")));
+    assert.deepEqual(await send(build, KEY), { status: 404, rows: 0 });
+  });
 
   test('a 4xx commits if it is sent after an error handler has resumed the request', async () => {
     const build = (api, _, { write }) =>
