@@ -19,7 +19,7 @@ django.setup()
 
 # ruff: noqa: E402
 import pg_idempotency
-from django.db import IntegrityError, connection, transaction
+from django.db import IntegrityError, ProgrammingError, connection, transaction
 from django.http import HttpResponse
 from django_support import add, sender
 from pg_idempotency.django import idempotent
@@ -62,6 +62,31 @@ def failed_executemany():
 
     assert send(handler) == 409
     assert rows() == ["a", "b"]
+
+
+def query_between_rows():
+    def items():
+        for item in "aba":
+            connection.cursor().execute("SELECT 1")
+            yield [item]
+
+    def handler():
+        with pytest.raises(IntegrityError), connection.cursor() as cursor:
+            cursor.executemany(INSERT, items())
+        return 409
+
+    assert send(handler) == 409
+    assert rows() == ["a", "b"]
+
+
+def syntax_error_in_a_later_row():
+    def handler():
+        with pytest.raises(ProgrammingError), connection.cursor() as cursor:
+            cursor.executemany("INSERT INTO entry (item) SELECT %s WHERE 1 IN %s", [["a", (1,)], ["b", ()]])
+        return 409
+
+    assert send(handler) == 409
+    assert rows() == ["a"]
 
 
 def drivers_executemany():

@@ -94,6 +94,17 @@ def test_psycopg2_reports_a_failure_after_the_last_statement(subject, raw, monke
 
 
 @psycopg2_only
+def test_psycopg2_reports_a_connection_that_was_lost_before_the_commit(subject, monkeypatch):
+    def disconnecting(row):
+        subject.database.execute("SELECT pg_terminate_backend(%s, 10000)", [subject.connection.info.backend_pid])
+        return row
+
+    monkeypatch.setattr(package.Outcome, "of", disconnecting)
+    with pytest.raises(psycopg2.OperationalError):
+        subject.once(subject.write)
+
+
+@psycopg2_only
 def test_executemany_of_psycopg2_can_wait_for_another_threads_query(subject):
     def parameters():
         thread = Thread(target=subject.execute, args=["SELECT 1"])

@@ -1,5 +1,6 @@
 """In a Django view, a failure undoes only one statement or the outermost atomic block, as it does without a key."""
 
+import os
 import subprocess
 import sys
 from contextlib import nullcontext, suppress
@@ -235,9 +236,18 @@ def test_query_log_has_only_the_views_statement(database):
 
 
 @pytest.mark.parametrize(
-    "case", ["unseen_write_in_a_failed_block", "failed_executemany", "drivers_executemany", "failure_before_commit"]
+    "case",
+    [
+        "unseen_write_in_a_failed_block",
+        "failed_executemany",
+        "query_between_rows",
+        "syntax_error_in_a_later_row",
+        "drivers_executemany",
+        "failure_before_commit",
+    ],
 )
 def test_with_psycopg2(database, case):
     """Django chooses its driver once per process."""
     database.execute("DELETE FROM entry")
-    subprocess.run([sys.executable, Path(__file__).with_name("django_psycopg2.py"), case], check=True, timeout=60)
+    command = [sys.executable, Path(__file__).with_name("django_psycopg2.py"), case]
+    subprocess.run(command, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}, check=True, timeout=60)
