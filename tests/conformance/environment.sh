@@ -9,11 +9,21 @@ WEB_SOURCES=(.gitignore CHANGELOG.md LICENSE README.md package.json clients docs
 
 have_node() { have npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; }
 
+# The packages are tested on the latest Python, from conda-forge. Without conda, the one on the PATH takes its place.
+LATEST_PYTHON=python=3.15
+link_latest_python() {
+    conda_program >/dev/null || return 0
+    local prefix=$TOOLS/${LATEST_PYTHON/=/-}
+    locked "conda-$LATEST_PYTHON" conda_once "$prefix" "$LATEST_PYTHON" || return
+    [ "$WEB/bin/python3" -ef "$prefix/bin/python3" ] || { mkdir -p "$WEB/bin" && ln -sf "$prefix/bin/python3" "$WEB/bin"; }
+}
+on_latest_python() { locked latest-python link_latest_python && PATH=$WEB/bin:$PATH "$@"; }
+
 # in_web COMMAND...: runs COMMAND with the installed packages on PYTHONPATH and PATH.
 in_web() {
     PYTHONPATH=$WEB/package:$WEB/python:$WEB_TREE/examples/http/python${WEB_PYTHONPATH:+:$WEB_PYTHONPATH} \
         PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' no_proxy=127.0.0.1${no_proxy:+,$no_proxy} \
-        PATH=$WEB/node/node_modules/.bin:$WEB/python/bin:$PATH "$@"
+        PATH=$WEB/bin:$WEB/node/node_modules/.bin:$WEB/python/bin:$PATH "$@"
 }
 
 web_environment() {
@@ -22,7 +32,7 @@ web_environment() {
         python_packages &&
         when_changed web_build "${WEB_SOURCES[@]}"
 }
-python_packages() { when_changed web_python_dependencies tests/conformance/requirements.txt; }
+python_packages() { on_latest_python when_changed web_python_dependencies tests/conformance/requirements.txt; }
 # when_changed FUNCTION PATH...: runs FUNCTION, unless these files are unchanged since its last successful run.
 when_changed() { mkdir -p "$WEB" && locked "$1" run_unless_stamped "$@"; }
 run_unless_stamped() {
@@ -65,19 +75,12 @@ web_database() {
 
 # ---- the Python package's own tests, and the recipes ----
 
-# in_python FOLDER[:FOLDER] MODULE ARGUMENT...: runs a Python module with the dependencies in those folders of $WEB.
-in_python() {
-    PYTHONPATH=$WEB/${1/:/:$WEB/} PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"
-}
+# run_module FOLDER MODULE ARGUMENT...: runs a Python module with the dependencies in that folder of $WEB.
+run_module() { PYTHONPATH=$WEB/$1 PYTHONPYCACHEPREFIX=$TARGET/pycache PYTHONDONTWRITEBYTECODE='' python3 -m "${@:2}"; }
+in_python() { on_latest_python run_module "$@"; }
 python_oldest_packages() { when_changed python_oldest_dependencies clients/python/tests/requirements-oldest.txt; }
 python_oldest_dependencies() { pip_folder "$WEB/python_oldest" -r "$ROOT/clients/python/tests/requirements-oldest.txt"; }
-# Another version of Python can share $WEB/python, except for the packages that do not work without their compiled code.
-python_compiled_packages() { when_changed python_compiled_dependencies tests/conformance/{requirements.txt,environment.sh}; }
-python_compiled_dependencies() {
-    pip_folder "$WEB/python_compiled" -c "$ROOT/tests/conformance/requirements.txt" \
-        asyncpg greenlet psycopg-binary psycopg2-binary pydantic-core
-}
-recipes_packages() { when_changed recipes_dependencies tests/recipes/requirements.txt; }
+recipes_packages() { on_latest_python when_changed recipes_dependencies tests/recipes/requirements.txt; }
 recipes_dependencies() { pip_folder "$WEB/recipes" -r "$ROOT/tests/recipes/requirements.txt"; }
 recipes_node_packages() { when_changed recipes_node_dependencies tests/recipes/package-lock.json; }
 recipes_node_dependencies() { mkdir -p "$WEB/recipes_node" && web_npm "$WEB/recipes_node" "$ROOT/tests/recipes"; }

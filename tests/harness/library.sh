@@ -31,7 +31,6 @@ use_conda() {
     locked "conda-$1" conda_once "$prefix" "$1"
     PATH=$prefix/bin:$PATH
 }
-conda_once() { [ -e "$1/.complete" ] || { rm -rf "$1" && conda_create "$@" && touch "$1/.complete"; }; }
 need_chromium() { need "${CHROMIUM:-chromium}" chromium; }
 need_pgpool() { need_unpacked pgpool pgpool2 && { pgpool --version || install_packages libmemcached11 libpq5; }; }
 need_node() { have_node || skip "Node.js 26 or later and npm are required"; }

@@ -4,16 +4,14 @@ import os
 
 import pytest
 
-# All other tests use the Python on the PATH.
-USE_NEWEST_PYTHON = "use_conda python=3.15; setup_python; python3 --version"
-
+OLDEST = "python_oldest_packages; run_module python_oldest pytest"  # On the Python of the PATH.
 PYTHON = {
     "sql_edition/newest": "in_python python pytest",
-    "extension/oldest": "python_oldest_packages; in_python python_oldest pytest --ignore tests/test_fingerprint.py",
-    "extension/drivers": "in_python python pytest tests/test_core.py",
+    "extension/oldest": f"{OLDEST} --ignore tests/test_fingerprint.py",
+    # Debian's uWSGI embeds its own Python, so the latest one skips that case.
+    "extension/compatibility": f"{OLDEST} tests/test_{{core,shutdown,{{django,flask,fastapi}}_comparison}}.py"
+    " -k 'uwsgi or not shutdown'",
 }
-# Some releases, such as Django 6, install only on a newer Python.
-LATEST_RELEASES = {"latest_releases": "python3 --version", "newest_runtime/latest_releases": USE_NEWEST_PYTHON}
 TYPESCRIPT = {
     "sql_edition/all": "npm test --ignore-scripts",
     "sql_edition/drizzle_1": "node --import ./test/support/other-versions.js --test --test-reporter=spec"
@@ -65,27 +63,19 @@ class TestPython:
 
     @pytest.mark.package_lint
     def test_layers(self, sh):
-        command = 'PYTHONPATH=src:$WEB/python python3 -B "$WEB/python/bin/lint-imports" --no-cache'
+        command = 'PYTHONPATH=src:$WEB/python on_latest_python python3 -B "$WEB/python/bin/lint-imports" --no-cache'
         sh.run(f"cd clients/python; {command}", expect=r"Contracts: [1-9]\d* kept")
-
-    @pytest.mark.one_version
-    @pytest.mark.parametrize("name", ["newest_runtime/adapters"])
-    def test_adapters(self, sh, database, name):
-        code = f"""{USE_NEWEST_PYTHON}; python_compiled_packages; cd clients/python
-                   in_python python_compiled:python pytest tests/test_{{deferred_annotations,template_strings}}.py"""
-        sh.run(code, EDITION="extension", expect=r"\d passed")
 
     @pytest.mark.exhaustive
     @pytest.mark.one_version
-    @pytest.mark.parametrize("name", LATEST_RELEASES)
-    def test_latest_releases(self, sh, database, name):
+    def test_latest_releases(self, sh, database):
         """The package has no upper bounds, and uses private names of these libraries."""
-        code = f"""{LATEST_RELEASES[name]}; cd clients/python; rm -rf "$WEB/$1"
-                   python3 -m pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
-                       --target "$WEB/$1" -r tests/requirements-latest.txt
-                   python3 -m pip freeze --path "$WEB/$1"
-                   in_python "$1" pytest"""
-        sh.run(code, name, EDITION="sql_edition", expect=r"\d passed")
+        code = """cd clients/python; rm -rf "$WEB/latest"
+                  in_python latest pip install --quiet --disable-pip-version-check --no-compile --only-binary=:all: \\
+                      --target "$WEB/latest" -r tests/requirements-latest.txt
+                  in_python latest pip freeze --path "$WEB/latest"
+                  in_python latest pytest"""
+        sh.run(code, EDITION="sql_edition", expect=r"\d passed")
 
 
 @pytest.mark.typescript
