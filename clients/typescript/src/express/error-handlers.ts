@@ -15,8 +15,6 @@ interface Routing {
   stack?: Layer[];
   _router?: Routing;
   router?: Routing;
-  /** The application on which this one is mounted. */
-  parent?: Routing;
 }
 
 type Observer = Pick<Run, 'enterErrorHandler' | 'resume'>;
@@ -26,7 +24,7 @@ const { observers, wrapped } = sharedState('express-error-handlers', {
   wrapped: new WeakSet<Layer>(),
 });
 
-/** Tells `observer` when a watched error handler receives the request's error, and when it resumes the request. */
+/** Lets `observer` call the request's watched error handlers, and the handlers that they resume. */
 export const observeErrors = (request: object, observer: Observer): void => void observers.set(request, observer);
 
 // Reading `router` throws in Express 4, which has `lazyrouter`.
@@ -55,20 +53,25 @@ const reporting =
   (handle: ErrorRequestHandler): ErrorRequestHandler =>
   (error, request, response, next) => {
     const observer = observers.get(request);
-    observer?.enterErrorHandler();
-    const resume: NextFunction = (passed?: unknown) => {
-      if (!isNextError(passed)) observer?.resume();
-      next(passed);
-    };
-    return handle(error, request, response, resume);
+    if (!observer) return handle(error, request, response, next);
+    const resume: NextFunction = (passed?: unknown) =>
+      isNextError(passed) ? next(passed) : observer.resume(() => next(passed));
+    return observer.enterErrorHandler(() => handle(error, request, response, resume));
   };
 
-/** Express hides a mounted application in a closure, which sets `request.app` before a query can have finished. */
+/** Express hides a mounted application in a closure. It sets `request.app`, and then `params` before each layer. */
 const discovering =
   (handle: RequestHandler): RequestHandler =>
   (request, response, next) => {
-    const outer: Routing = request.app as object;
-    handle(request, response, next);
-    for (let app = request.app as object as Routing | undefined; app && app !== outer; app = app.parent)
-      watchErrorHandlers(app);
+    let { app, params } = request;
+    const set = (value: typeof params) => {
+      params = value;
+      if (request.app !== app) watchErrorHandlers((app = request.app));
+    };
+    Object.defineProperty(request, 'params', { get: () => params, set });
+    try {
+      handle(request, response, next);
+    } finally {
+      Object.defineProperty(request, 'params', { value: request.params, writable: true });
+    }
   };

@@ -31,7 +31,7 @@ describe('express', () => {
   async function send(build, headers, overrides, api = express.Router()) {
     const { options, write, fail, rows } = setUp();
     const idempotent = idempotency({ ...options, ...overrides });
-    const server = express().use(captureBody, idempotent(api)).listen(0, '127.0.0.1');
+    const server = express().use(captureBody, idempotent(api), onError).listen(0, '127.0.0.1');
     atEnd(() => server.close().closeAllConnections());
     build(api, (req, res, next) => fail(req).catch(next), { idempotent, write });
     await once(server, 'listening');
@@ -76,28 +76,55 @@ describe('express', () => {
     });
   }
 
-  const after = (query) => (error, req, res, next) => query(req).then(() => onError(error, req, res, next));
-  const quiet = { log() {} };
-  for (const headers of [KEY, {}]) {
-    const suffix = `, with the headers ${JSON.stringify(headers)}`;
+  const failAtOnce = (req, res, next) => next(httpError(404));
 
-    test(`an error handler's write stays if nothing must be rolled back${suffix}`, async () => {
-      const build = (api, _, { write }) => api.post('/', (req, res, next) => next(httpError(403))).use(after(write));
-      assert.deepEqual(await send(build, headers), { status: 403, rows: 1 });
-    });
+  test('an error handler rolls back on a mounted application that fails synchronously', async () => {
+    const build = (api, _, { write }) =>
+      api.use((req, res, next) => write(req).then(() => next())).use(express().post('/', failAtOnce).use(onError));
+    assert.deepEqual(await send(build, KEY, {}, express()), { status: 404, rows: 0 });
+  });
 
-    test(`a 4xx does not hide the loss of an error handler's write${suffix}`, async () => {
-      const build = (api, fail, { write }) => api.post('/', fail).use(after(write));
-      assert.deepEqual(await send(build, headers, quiet), { status: 500, rows: 0 });
-    });
+  const failAfter = (sql) => (req, res, next) => {
+    const fail = () => failAtOnce(req, res, next);
+    transactionOf(req).query(sql).then(fail, fail);
+  };
+  const HANDLERS = {
+    'no query': () => failAtOnce,
+    'a read': () => failAfter('SELECT count(*)'),
+    'a failed statement': () => failAfter('SELECT 1 / 0'),
+    'a write': (fail) => fail,
+    'a write that follows the error': (_, write) => (req, res, next) => {
+      failAtOnce(req, res, next);
+      void write(req);
+    },
+  };
+  const CLIENTS = { transactionOf, 'req.transaction': (req) => req.transaction };
+  for (const [name, handlerOf] of Object.entries(HANDLERS)) {
+    for (const [client, clientOf] of Object.entries(CLIENTS)) {
+      test(`only an error handler's write on ${client} stays after ${name}`, async () => {
+        for (const headers of [KEY, {}]) {
+          for (const responder of [[onError], []]) {
+            const log = randomUUID();
+            const audit = (error, req, res, next) =>
+              void clientOf(req)
+                .query(insert(log))
+                .then(() => next(error), next);
+            const build = (api, fail, { write }) => api.post('/', handlerOf(fail, write)).use(audit, ...responder);
+            assert.deepEqual(await send(build, headers), { status: 404, rows: 0 });
+            assert.equal(await count(log), 1);
+          }
+        }
+      });
+    }
   }
 
-  test("neither an error handler's read nor the handler's running write changes the status", async () => {
+  test("an error handler's write commits once with the request that it resumes", async () => {
     const build = (api, _, { write }) =>
       api
-        .post('/', (req, res, next) => (void write(req), next(httpError(404))))
-        .use(after((req) => transactionOf(req).query("SELECT lower('A')")));
-    assert.deepEqual(await send(build, KEY), { status: 404, rows: 0 });
+        .use(failAtOnce)
+        .use((error, req, res, next) => write(req).then(() => next()))
+        .post('/', (req, res) => write(req).then(() => res.sendStatus(201)));
+    assert.deepEqual(await send(build, KEY), { status: 201, rows: 2 });
   });
 
   test('a 4xx commits if it is sent after an error handler has resumed the request', async () => {
