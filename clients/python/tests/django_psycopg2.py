@@ -79,6 +79,22 @@ def query_between_rows():
     assert rows() == ["a", "b"]
 
 
+def rows_from_a_failed_block():
+    def items():
+        with transaction.atomic(savepoint=False):
+            yield from (["a"], ["b"])
+            raise LookupError
+
+    def handler():
+        with pytest.raises(LookupError), connection.cursor() as cursor:
+            cursor.executemany(INSERT, items())
+        add("c")
+        return 409
+
+    assert send(handler) == 409
+    assert rows() == ["c"]
+
+
 def syntax_error_in_a_later_row():
     def handler():
         with pytest.raises(ProgrammingError), connection.cursor() as cursor:

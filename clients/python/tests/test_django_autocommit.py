@@ -241,6 +241,7 @@ def test_query_log_has_only_the_views_statement(database):
         "unseen_write_in_a_failed_block",
         "failed_executemany",
         "query_between_rows",
+        "rows_from_a_failed_block",
         "syntax_error_in_a_later_row",
         "drivers_executemany",
         "failure_before_commit",
