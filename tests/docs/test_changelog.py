@@ -1,15 +1,26 @@
-"""Each version in the changelog starts with its security notices and upgrade steps, and keeps them."""
+"""The changelog groups each version's steps by audience, and an upgrade is a short read for each audience."""
 
 import re
 
 import pytest
+from docs.pages import anchor
 from harness.shell import ROOT
 
 pytestmark = pytest.mark.docs
 
-SECTIONS = ["Security", "Upgrade steps", "Changes"]
-# A list item or a table row. scripts/freeze.sh counts the same lines.
-ENTRY = re.compile(r"(?m)^(?:-|\||\d+\.) ")
+SECTIONS = ["Database", "Packages", "Python", "TypeScript", "Rust", "Copied code", "Procedures", "Changes"]
+# The sections that the changelog's introduction tells each audience to read.
+AUDIENCES = {
+    "database": ["Database"],
+    "python": ["Packages", "Python"],
+    "typescript": ["Packages", "TypeScript"],
+    "rust": ["Packages", "Rust"],
+    "copied_code": ["Copied code"],
+}
+# The order of a section's entries, by label.
+LABELS = ["Silent", "Security", ""]
+# For the two newest versions together. A word has a letter or a digit, unlike a bullet or a table's border.
+MOST_WORDS = 1000
 
 
 def split(text: str, heading: str) -> dict[str, str]:
@@ -17,27 +28,32 @@ def split(text: str, heading: str) -> dict[str, str]:
     return dict(zip(parts[1::2], parts[2::2], strict=True))
 
 
-VERSIONS = {
-    version: split(text, "### (.*)")
-    for version, text in split((ROOT / "CHANGELOG.md").read_text(), r"## ([\d.]+).*").items()
-}
+TEXTS = split((ROOT / "CHANGELOG.md").read_text(), r"## ([\d.]+).*")
+VERSIONS = {version: split(text, "### (.*)") for version, text in TEXTS.items()}
 
 
 def test_sections() -> None:
+    for version, text in TEXTS.items():
+        headings = re.findall("(?m)^### (.*)", text)
+        assert headings == [name for name in SECTIONS if name in headings], version
+
+
+def test_silent_changes_and_security_notices_come_first() -> None:
     for version, sections in VERSIONS.items():
-        assert list(sections) == [name for name in SECTIONS if name in sections], version
+        for name, text in sections.items():
+            labels = re.findall(r"(?m)^- (?:\*\*(Silent|Security)\.\*\*)?", text)
+            assert labels == sorted(labels, key=LABELS.index), f"{version}, {name}"
 
 
-def test_releases_keep_their_steps() -> None:
-    rows = [line.split() for line in (ROOT / "tests/upgrade/changelog_entries.txt").read_text().splitlines()]
-    frozen = {version: counts for version, *counts in rows if version != "#"}
-    assert set(frozen) == {path.parent.name for path in ROOT.glob("tests/upgrade/*/commit")}
-    for version, counts in frozen.items():
-        for name, count in zip(SECTIONS[:2], counts, strict=True):
-            entries = ENTRY.findall(VERSIONS[version].get(name, ""))
-            assert len(entries) >= int(count), f'{version} has lost an entry of "{name}"'
+def test_a_step_links_to_each_procedure() -> None:
+    for version, sections in VERSIONS.items():
+        steps = "".join(text for name, text in sections.items() if name != "Procedures")
+        for heading in split(sections.get("Procedures", ""), "#### (.*)"):
+            assert f"(#{anchor(heading, [])})" in steps, version
 
 
-def test_earlier_versions_lists_every_notice() -> None:
-    listed = re.findall(r"(?m)^\| \[([\d.]+)\]", (ROOT / "docs/earlier-versions.md").read_text())
-    assert listed == [version for version, sections in VERSIONS.items() if "Security" in sections]
+@pytest.mark.parametrize("audience", AUDIENCES)
+def test_upgrade_is_a_short_read(audience: str) -> None:
+    newest = list(VERSIONS.values())[:2]
+    text = "".join(sections.get(name, "") for sections in newest for name in AUDIENCES[audience])
+    assert len(re.findall(r"\S*\w\S*", text)) <= MOST_WORDS

@@ -63,4 +63,4 @@ def test_find_stored_credentials(sh, edition):
     for key, header in ("harmless", "x-cookie: 1"), ("exposed", "x-middleware-set-cookie: session=1"):
         response = json.dumps({"version": 1, "body": "", "headers": ["location: /", header]})
         query(sh, f"SELECT FROM run_sql_once('ada', 'http:v1', '{key}', '{response}', 'SELECT $1')")
-    assert query(sh, *steps("earlier-versions", "Credentials in earlier records")) == "ada|http:v1|exposed"
+    assert query(sh, *steps("../CHANGELOG", "Find stored credentials")) == "ada|http:v1|exposed"
