@@ -87,19 +87,24 @@ def respond(request, body):
 
 
 class Checkout:
-    """A payment through Stripe's Checkout. `metadata` replaces that of its intent."""
+    """The purchase of `amount` credits through Stripe's Checkout, with tax. `metadata` replaces that of its intent."""
 
     def __init__(self, account, amount, metadata=None):
         self.intent_id, self.session_id = (f"{prefix}_{uuid.uuid4().hex}" for prefix in ("pi", "cs"))
-        self.amount, owner = amount, {"account": str(account)}
-        self.intent = {"object": "payment_intent", "id": self.intent_id, "amount": amount}
+        self.amount, owner = amount * 6 // 5, {"account": str(account), "credits": str(amount)}
+        self.intent = {"object": "payment_intent", "id": self.intent_id, "amount": self.amount}
         self.intent["metadata"] = owner if metadata is None else metadata
         self.session = {"object": "checkout.session", "id": self.session_id, "payment_intent": self.intent_id}
-        self.session |= {"amount_total": amount, "metadata": owner}
+        self.session |= {"mode": "payment", "amount_total": self.amount, "metadata": owner}
         SESSIONS[self.intent_id] = self.session
 
     def session_event(self, name, status):
         return event(f"checkout.session.{name}", self.session | {"payment_status": status})
+
+    def free_event(self, **fields: object) -> str:
+        """The only event of a session that costs nothing."""
+        free = {"payment_status": "no_payment_required", "payment_intent": None, "amount_total": 0}
+        return event("checkout.session.completed", self.session | free | fields)
 
     def intent_event(self, name="succeeded"):
         received = self.amount if name == "succeeded" else 0

@@ -35,7 +35,7 @@ async def verified_payment(body, headers):
     # The changelog's step for a shop whose earlier top-ups have a session's ID.
     if event.type == "payment_intent.succeeded" and "by_session" in intent.metadata:
         [session] = (await client.v1.checkout.sessions.list_async({"payment_intent": intent.id})).data
-        return Payment(session.id, int(session.metadata["account"]), session.amount_total)
+        return Payment(session.id, int(session.metadata["account"]), int(session.metadata["credits"]))
     return await demo.verified_payment(body, {"signature": "demo"})
 
 

@@ -27,7 +27,7 @@ export async function verifiedPayment(body: Buffer, headers: IncomingHttpHeaders
   // The changelog's step for a shop whose earlier top-ups have a session's ID.
   if (event.type === 'payment_intent.succeeded' && event.data.object.metadata.by_session) {
     const [session] = (await stripe.checkout.sessions.list({ payment_intent: event.data.object.id })).data;
-    return { id: session.id, account: session.metadata!.account, amount: session.amount_total! };
+    return { id: session.id, account: session.metadata!.account, amount: Number(session.metadata!.credits) };
   }
   return demo.verifiedPayment(body, { signature: 'demo' });
 }
