@@ -13,10 +13,12 @@ SUBSCRIBER = "climate"
 GENERATION = 1  # Increase it only to recover from a truncated log; see README.md.
 APPLY = """
     WITH fresh AS MATERIALIZED (
-        SELECT * FROM idempotency.accept_positions(%(subscriber)s, %(stream)s, %(offsets)s::bigint[])
+        SELECT * FROM ROWS FROM (
+            idempotency.accept_positions(%(subscriber)s, %(stream)s, %(offsets)s::bigint[]),
+            unnest(%(bodies)s::bytea[])) AS m (n, "position", verdict, body)
          WHERE verdict = 'accepted')
     INSERT INTO reading (stream, "position", body)
-    SELECT %(stream)s, "position", (%(bodies)s::bytea[])[ordinality] FROM fresh
+    SELECT %(stream)s, "position", body FROM fresh
 """
 
 

@@ -7,7 +7,9 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager
 
+import psycopg
 import pytest
+import readings
 from confluent_kafka import Producer, cimpl
 from faults import PATIENCE, count, failing_once, lost_commit_reply, trigger, until, value
 from manual import ROOT, Recipe
@@ -137,3 +139,11 @@ def test_recreated_topic_then_a_position_that_is_not_in_the_log(database, topic)
     database.execute('UPDATE idempotency.accepted_position SET "position" = 1000')
     third = recreated.start_consumer(stderr=subprocess.PIPE)
     assert b"AUTO_OFFSET_RESET" in third.communicate(timeout=PATIENCE)[1]
+
+
+def test_statement_pairs_arrays_that_start_at_0(database: psycopg.Connection) -> None:
+    """psycopg sends no such array, but a port of the statement to another driver can."""
+    Recipe(EXAMPLE / "README.md", "A Kafka consumer").define(database)
+    arrays = {"offsets": "[0:1]={7,9}", "bodies": "[0:1]={a,b}"}
+    database.execute(readings.APPLY, {"subscriber": "climate", "stream": "readings/0", **arrays})
+    assert database.execute('SELECT "position", body FROM reading ORDER BY 1').fetchall() == [(7, b"a"), (9, b"b")]
