@@ -15,6 +15,12 @@ import psycopg
 CONSUME = "SELECT take_orders(%s::bigint[], %s::bytea[], %s::bytea[])"
 
 
+def message_id(headers: dict[str, str]) -> bytes:
+    """Returns the producer's ID, which stays the same if the producer sends the message again."""
+    found = headers.get("Message-Id") or headers.get("Nats-Msg-Id", "")
+    return found.encode(errors="surrogateescape")
+
+
 async def main(url):
     broker = await nats.connect(url)
     orders = await broker.jetstream().pull_subscribe("orders", durable="warehouse")
@@ -25,8 +31,7 @@ async def main(url):
             batch = await orders.fetch(25, timeout=1)
         except nats.errors.TimeoutError:
             continue
-        # The id is the producer's: it stays when the producer, too, sends a message again.
-        ids = [(message.headers or {}).get("Message-Id", "").encode(errors="surrogateescape") for message in batch]
+        ids = [message_id(message.headers or {}) for message in batch]
         # The database parses each message separately, so a malformed one cannot fail the batch.
         contents = [message.data for message in batch]
         sequences = [message.metadata.sequence.stream for message in batch]

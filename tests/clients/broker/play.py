@@ -12,6 +12,7 @@ import os
 import pathlib
 import random
 import sys
+import uuid
 
 import nats
 import psycopg
@@ -47,6 +48,10 @@ async def publish(stream):
 
     def publication(number):
         headers = {"Message-Id": f"orders-{number}"}
+        if number % 3 == 0:  # The broker drops the second copy of these.
+            headers = {"Nats-Msg-Id": f"orders-{number}"}
+        elif number % 3 == 1:  # A consumer that has recorded Message-Id must keep using it.
+            headers["Nats-Msg-Id"] = str(uuid.uuid4())
         return stream.publish("orders", json.dumps(order(number)).encode(), headers=headers)
 
     for headers, body in MALFORMED:
