@@ -1,5 +1,6 @@
 //! The request fingerprint. docs/stored-format.md defines it; a change would make retries mismatch.
 
+mod background;
 mod form;
 mod json;
 mod multipart;
@@ -14,9 +15,10 @@ use percent_encoding::percent_decode;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+use self::background::in_background;
 use self::form::hex;
 use super::encoding::{self, content_type, media_type};
-use crate::database::{Detail, Error, checks};
+use crate::database::{Error, checks};
 
 /// Larger JSON and URL-encoded bodies are hashed as bytes.
 const MAX_PARSED_BYTES: usize = 16 << 20;
@@ -112,13 +114,6 @@ impl Plain {
             None => Ok(self.digest),
         }
     }
-}
-
-/// Runs `work` in Tokio's blocking pool. Waiting for that pool is safe only because the request has no transaction yet.
-/// Otherwise, requests that wait for its locks could occupy every thread of the pool, which would be a deadlock.
-async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    let interrupted = |error| Error::Unavailable(Detail::caused("a background computation was interrupted", error));
-    tokio::task::spawn_blocking(work).await.map_err(interrupted)
 }
 
 /// Looks for a password only if `search` is true.

@@ -5,8 +5,8 @@ use std::thread::available_parallelism;
 
 use tokio::sync::Semaphore;
 
+use super::background::in_background;
 use super::form::hex;
-use super::in_background;
 use crate::database::{BoxError, Detail, Error};
 
 const PREFIX: &str = "scrypt:";
