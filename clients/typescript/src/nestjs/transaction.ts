@@ -1,7 +1,7 @@
 // Runs a NestJS route in the transaction that stores its key.
 import { Observable, type Subscriber } from 'rxjs';
 import { ResponseNotStoredError } from '../database/errors.js';
-import { type ErrorContext, errorContext } from '../database/shared-transaction/error-context.js';
+import { type ErrorContext, errorContext } from '../database/shared-transaction/pool.js';
 import type { RouteOptions } from '../http/options.js';
 import { problem } from '../http/problem.js';
 import { rawResponse, type Reply } from '../node/response.js';

@@ -31,7 +31,7 @@ describe('express', () => {
   async function send(build, headers, overrides, api = express.Router()) {
     const { options, write, fail, rows } = setUp();
     const idempotent = idempotency({ ...options, ...overrides });
-    const server = express().use(captureBody, idempotent(api), onError).listen(0, '127.0.0.1');
+    const server = express().use(captureBody, idempotent(api)).listen(0, '127.0.0.1');
     atEnd(() => server.close().closeAllConnections());
     build(api, (req, res, next) => fail(req).catch(next), { idempotent, write });
     await once(server, 'listening');
@@ -84,39 +84,32 @@ describe('express', () => {
     assert.deepEqual(await send(build, KEY, {}, express()), { status: 404, rows: 0 });
   });
 
-  const failAfter = (sql) => (req, res, next) => {
-    const fail = () => failAtOnce(req, res, next);
-    transactionOf(req).query(sql).then(fail, fail);
+  const after = (query) => (error, req, res, next) => query(req).then(() => onError(error, req, res, next), next);
+  const onHeldClient = async (req, sql) => {
+    const client = await transactionOf(req).connect();
+    await client.query(sql).finally(() => client.release());
   };
-  const HANDLERS = {
-    'no query': () => failAtOnce,
-    'a read': () => failAfter('SELECT count(*)'),
-    'a failed statement': () => failAfter('SELECT 1 / 0'),
-    'a write': (fail) => fail,
-    'a write that follows the error': (_, write) => (req, res, next) => {
-      failAtOnce(req, res, next);
-      void write(req);
-    },
-  };
-  const CLIENTS = { transactionOf, 'req.transaction': (req) => req.transaction };
-  for (const [name, handlerOf] of Object.entries(HANDLERS)) {
-    for (const [client, clientOf] of Object.entries(CLIENTS)) {
-      test(`only an error handler's write on ${client} stays after ${name}`, async () => {
-        for (const headers of [KEY, {}]) {
-          for (const responder of [[onError], []]) {
-            const log = randomUUID();
-            const audit = (error, req, res, next) =>
-              void clientOf(req)
-                .query(insert(log))
-                .then(() => next(error), next);
-            const build = (api, fail, { write }) => api.post('/', handlerOf(fail, write)).use(audit, ...responder);
-            assert.deepEqual(await send(build, headers), { status: 404, rows: 0 });
-            assert.equal(await count(log), 1);
-          }
-        }
-      });
-    }
+  for (const [name, query] of Object.entries({
+    transactionOf: (req, sql) => transactionOf(req).query(sql),
+    'req.transaction': (req, sql) => req.transaction.query(sql),
+    'a client': onHeldClient,
+  })) {
+    test(`a 4xx does not hide the loss of an error handler's write on ${name}`, async () => {
+      const audit = after((req) => query(req, insert(randomUUID())));
+      for (const headers of [KEY, {}]) {
+        const build = (api, fail) => api.post('/', fail).use(audit);
+        assert.deepEqual(await send(build, headers, { log() {} }), { status: 500, rows: 0 });
+      }
+    });
   }
+
+  test("neither an error handler's read nor a write that follows the error changes the status", async () => {
+    const build = (api, _, { write }) =>
+      api
+        .post('/', (req, res, next) => (failAtOnce(req, res, next), void write(req)))
+        .use(after((req) => transactionOf(req).query("SELECT lower('A')")));
+    assert.deepEqual(await send(build, KEY), { status: 404, rows: 0 });
+  });
 
   test("an error handler's write commits once with the request that it resumes", async () => {
     const build = (api, _, { write }) =>

@@ -2,7 +2,6 @@
 import type { ClientBase, PoolClient, QueryResult, Submittable } from 'pg';
 import { BATCH } from '../batch.js';
 import { beginsOrEnds, parse, type Statement } from '../sql-text/commands.js';
-import { errorContext } from './error-context.js';
 import { listenerMethods } from './listeners.js';
 import type { SharedTransaction } from './transaction.js';
 
@@ -18,16 +17,13 @@ export type ClientKind = 'held' | 'request' | 'callback';
 export function sharedClient(transaction: SharedTransaction, kind: ClientKind): PoolClient {
   const sender = {}; // Only its identity matters: it distinguishes this client from the others.
   if (kind === 'held') transaction.hold(sender);
-  const query = withCallback((statement, values) => {
-    const failed = kind === 'request' && !transaction.blocks.open.has(sender) && errorContext.getStore()?.pool;
-    const isOfErrorHandler = failed && failed.transaction === transaction;
-    // A held client's query and transaction control need one particular connection, so they go to the transaction even
-    // if it is closed and rejects them. Any other query then waits for the COMMIT, and runs on the pool.
-    if ((transaction.isOpen && !isOfErrorHandler) || kind === 'held' || parse(statement).some(beginsOrEnds))
-      return transaction.query(sender, statement, values);
-    if (isOfErrorHandler) return failed.query(statement, values);
-    return whenCommitted(transaction, () => transaction.pool.query(statement, values));
-  });
+  // Once the transaction is closed, a query waits for the COMMIT and then runs on the pool. A held client's query and
+  // transaction control need one particular connection, so they still go to the transaction, which rejects them.
+  const query = withCallback((statement, values) =>
+    transaction.isOpen || kind === 'held' || parse(statement).some(beginsOrEnds)
+      ? transaction.query(sender, statement, values)
+      : whenCommitted(transaction, () => transaction.pool.query(statement, values)),
+  );
   return override<ClientBase>(transaction.client, {
     query: withCursors(query, (cursor) => transaction.submit(sender, cursor)),
     ...listenerMethods(transaction),
