@@ -3,10 +3,11 @@
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 
-use super::events::{Observer, RequestOutcome};
+use super::events::RequestOutcome;
 use super::fingerprint::Fingerprint;
 use super::inner_layers;
 use super::key::KeyRequired;
+use super::observer::Observer;
 use super::options::Config;
 use super::upload::Upload;
 use crate::database::{Error, Key, Mistake, json};

@@ -2,11 +2,13 @@
 
 pub mod encoding;
 mod events;
+mod failure;
 pub mod fingerprint;
 pub mod identity;
 pub mod inner_layers;
 pub mod key;
 mod mode;
+mod observer;
 pub mod options;
 pub mod problem;
 pub mod response;
@@ -15,11 +17,11 @@ pub mod status;
 pub mod stored;
 pub mod upload;
 
-pub(crate) use events::Observer;
 pub use events::{OutcomeEvent, RequestOutcome};
 pub use fingerprint::Fingerprint;
 pub(crate) use inner_layers::InnerLayers;
 pub use mode::Mode;
+pub(crate) use observer::Observer;
 pub(crate) use options::Config;
 pub use options::{IsolationLevel, UnusedTransaction};
 pub use response::{Commit, Rollback};
