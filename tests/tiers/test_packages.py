@@ -8,6 +8,7 @@ OLDEST = "python_oldest_packages; run_module python_oldest pytest"  # On the Pyt
 PYTHON = {
     "sql_edition/newest": "in_python python pytest",
     "extension/oldest": f"{OLDEST} --ignore tests/test_fingerprint.py",
+    "extension/drivers": "in_python python pytest tests/test_core.py",
     # Debian's uWSGI embeds its own Python, so the latest one skips that case.
     "extension/compatibility": f"{OLDEST} tests/test_{{core,shutdown,{{django,flask,fastapi}}_comparison}}.py"
     " -k 'uwsgi or not shutdown'",
