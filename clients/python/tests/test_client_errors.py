@@ -396,16 +396,76 @@ def test_transient_status_after_a_failed_statement(adapter, database):
     assert rows(database) == []
 
 
-@pytest.mark.parametrize(
-    ("statement", "expected"), [(WRITE, CONFIGURATION), ("SELECT 1", (403, "insufficient_balance"))]
+def raise_insufficient_balance(_):
+    raise pg_idempotency.InsufficientBalanceError("insufficient balance")
+
+
+problems = pytest.mark.parametrize(
+    ("fail", "expected"),
+    [
+        (raise_insufficient_balance, (403, "insufficient_balance")),
+        (lambda writer: writer.commit("SELECT CAST('x' AS integer)"), (400, "invalid_argument")),
+    ],
+    ids=["raised", "rejected value"],
 )
-def test_error_of_the_package_does_not_hide_the_loss(adapter, database, statement, expected):
+
+
+@problems
+def test_error_of_the_package_keeps_a_committed_write(adapter, database, fail, expected):
+    send, key = adapter(lambda writer: writer.add("a") or fail(writer)), new_key()
+    first, retry = send(key), send(key)
+    assert (reason(first), reason(retry)) == (expected, expected)
+    assert retry.headers["Idempotent-Replayed"] == "true"
+    assert (rows(database), events) == (["a"], ["a"])
+
+
+@problems
+def test_error_of_the_package_frees_the_key_without_a_write(adapter, fail, expected):
+    handlers = [lambda _: 201, lambda writer: writer.commit("SELECT random()") and fail(writer)]
+    send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()
+    assert reason(send(key)) == expected
+    assert send(key).status_code == 201
+
+
+@problems
+def test_error_of_the_package_follows_rollback_client_errors(adapter, database, fail, expected):
+    send = adapter(lambda writer: writer.add("a") or fail(writer), rollback_client_errors=True)
+    assert reason(send(new_key())) == expected
+    assert (rows(database), events) == ([], [])
+
+
+@problems
+def test_error_of_the_package_discards_an_unfinished_transaction(adapter, database, fail, expected):
     def handler(writer):
-        writer.commit(statement)
-        raise pg_idempotency.InsufficientBalanceError("insufficient balance")
+        writer.add("a")
+        if writer.session:
+            add(writer.session, "b")
+            fail(writer)
+        with transaction.atomic():
+            writer.add("b")
+            fail(writer)
 
     assert reason(adapter(handler)(new_key())) == expected
-    assert rows(database) == []
+    assert (rows(database), events) == (["a"], ["a"])
+
+
+def test_error_of_the_package_does_not_hide_a_failed_commit(adapter, database):
+    def handler(writer):
+        writer.add("a")
+        writer.commit("INSERT INTO seat VALUES (1)")
+        raise_insufficient_balance(writer)
+
+    assert reason(adapter(handler)(new_key())) == CONFIGURATION
+    assert (rows(database), events) == ([], [])
+
+
+def test_error_of_the_package_that_asks_for_a_retry_rolls_back(adapter, database):
+    def handler(writer):
+        writer.add("a")
+        raise pg_idempotency.InProgressError("an inner key is in use")
+
+    assert reason(adapter(handler)(new_key())) == (409, "in_progress")
+    assert (rows(database), events) == ([], [])
 
 
 def test_handler_for_all_exceptions_in_fastapi_does_not_hide_the_loss(database):

@@ -115,7 +115,7 @@ def _begin(reservation: SessionReservation) -> http.Response | None:
 
 
 def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
-    """Calls the view. Rolls back after an interruption or a known error, and leaves other exceptions to Flask."""
+    """Calls the view. Ends the transaction after an interruption or a known error, and leaves the rest to Flask."""
     reservation.raised, request.environ[_RUNNING] = False, True
     try:
         return handler()
@@ -124,8 +124,9 @@ def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
         if not isinstance(error, Exception):
             _discard()
         elif problem := http.problem(reservation.guard.failure or error):
-            problem = reservation.reject(error, problem)
+            problem = reservation.reject(problem)
             _discard()
+            reservation.run_after_commit()
             _abort_with(problem)
         raise
     finally:
