@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any, ClassVar, Literal
 
 Entry = Literal[
@@ -246,26 +245,31 @@ def _names_missing_function(error: BaseException) -> bool:
     return sqlstate(error) in _UNDEFINED_SCHEMA_OR_FUNCTION and any(positions)
 
 
-@contextmanager
-def translated(schema: str, function: str) -> Iterator[None]:
+class translated:
     """Encloses the package's own call of a function, and never application code.
 
     Raises errors that have a reason as their class, and reports a missing installation. Other errors pass through.
     """
-    try:
-        yield
-    except Exception as error:
+
+    def __init__(self, schema: str, function: str) -> None:
+        self._schema, self._function = schema, function
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _class: object, error: BaseException | None, _traceback: object) -> None:
+        if not isinstance(error, Exception):
+            return
         if known := _by_reason(error):
             raise known from error
         if _names_missing_function(error):
             raise setup_error(
-                f'schema "{schema}" has no function {function} of version 0.9.0 or later, so "idempotency" is not '
-                "installed there or is too old; run pg_idempotency.install(connection) or, in Django, "
+                f'schema "{self._schema}" has no function {self._function} of version 0.9.0 or later, so "idempotency" '
+                "is not installed there or is too old; run pg_idempotency.install(connection) or, in Django, "
                 "pg_idempotency.django.migration() in a migration, update an extension with ALTER EXTENSION "
                 "idempotency UPDATE and idempotency_sync_grants(), or pass the schema of an installation as schema=",
                 "a-function-is-not-found",
             ) from error
-        raise
 
 
 def is_lost(error: BaseException) -> bool:

@@ -1,25 +1,35 @@
 """Changes an object of a library for the length of a block."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
 
+_ABSENT = object()
 
-@contextmanager
-def replaced(target: object, name: str, value: object) -> Iterator[None]:
-    """Overrides an attribute or a method of one object."""
-    getattr(target, name)  # Fails if the library has renamed it.
-    attributes = vars(target)
-    previous = {name: attributes[name]} if name in attributes else {}
-    attributes[name] = value
-    try:
-        yield
-    finally:
-        del attributes[name]
-        attributes.update(previous)
+
+class replaced:
+    """Overrides an attribute or a method of one object, in a `with` block or `until` a stack is closed."""
+
+    def __init__(self, target: object, name: str, value: object) -> None:
+        getattr(target, name)  # Fails if the library has renamed it.
+        self._attributes, self._name, self._value = vars(target), name, value
+
+    def __enter__(self) -> None:
+        self._previous = self._attributes.get(self._name, _ABSENT)
+        self._attributes[self._name] = self._value
+
+    def __exit__(self, *_: object) -> None:
+        if self._previous is _ABSENT:
+            del self._attributes[self._name]
+        else:
+            self._attributes[self._name] = self._previous
+
+    def until(self, stack: ExitStack) -> None:
+        """Is several times faster than the stack's enter_context(), which inspects its argument since Python 3.15."""
+        self.__enter__()
+        stack.callback(self.__exit__)
 
 
 def postpone(target: object, method: str, until: ExitStack) -> None:
     """Makes calls of a method without arguments wait until the stack is closed."""
     due = until.enter_context(ExitStack())
-    until.enter_context(replaced(target, method, partial(due.callback, getattr(target, method))))
+    replaced(target, method, partial(due.callback, getattr(target, method))).until(until)

@@ -4,8 +4,8 @@ If its statement fails after the package's last one, the server responds to COMM
 nor psycopg2 reports.
 """
 
-from collections.abc import Generator, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from collections.abc import Generator
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from typing import Any, cast
 
 from ..._database.drivers import AsyncDriver, Django, Driver, Psycopg2, is_instance
@@ -17,23 +17,22 @@ from .rules import Guard, unsupported
 _ROLLED_BACK = "a statement failed after the callback had returned, so nothing was committed"
 
 
-def confirming_commit(database: Driver | AsyncDriver, guard: Guard) -> AbstractContextManager[None]:
-    """Encloses the package's last statement and the end of the transaction."""
-    connection = guard.raw_connection
+def confirm_commit(database: Driver | AsyncDriver, guard: Guard) -> None:
+    """Makes the end of the database's transaction raise an error if it has not committed."""
+    connection, until = guard.raw_connection, database.until_end
     if is_instance(connection, "psycopg", "BaseConnection"):
-        return _checking_status(connection)
-    if not is_instance(connection, "psycopg2.extensions", "connection"):
-        return nullcontext()
-    if isinstance(database, Django):
-        return _checking_tag(connection, database.connection, "commit", database.connection.wrap_database_errors)
-    if isinstance(database, Psycopg2):
-        return _checking_tag(connection, database, "commit_open_transaction", nullcontext())
-    # SQLAlchemy commits through its pool's proxy.
-    return _checking_tag(connection, cast(Any, guard).connection.connection, "commit", nullcontext())
+        _check_status(connection, until)
+    elif not is_instance(connection, "psycopg2.extensions", "connection"):
+        return
+    elif isinstance(database, Django):
+        _checking_tag(connection, database.connection, "commit", database.connection.wrap_database_errors).until(until)
+    elif isinstance(database, Psycopg2):
+        _checking_tag(connection, database, "commit_open_transaction", nullcontext()).until(until)
+    else:  # SQLAlchemy commits through its pool's proxy.
+        _checking_tag(connection, cast(Any, guard).connection.connection, "commit", nullcontext()).until(until)
 
 
-@contextmanager
-def _checking_status(connection: Any) -> Iterator[None]:
+def _check_status(connection: Any, until: ExitStack) -> None:
     """Notes the status that COMMIT meets. psycopg passes each exchange to wait(), while it holds the connection."""
     last_statuses: list[int] = []
 
@@ -47,19 +46,19 @@ def _checking_status(connection: Any) -> Iterator[None]:
     def wait(exchange: Generator[Any, Any, object], *arguments: object, **options: object) -> object:
         return type(connection).wait(connection, watched(exchange), *arguments, **options)
 
-    connection.wait = wait
-    try:
-        yield
-    finally:
-        if vars(connection).get("wait") is wait:  # A pool may have given the connection to another call.
+    def end(error_class: object, *_: object) -> None:
+        if connection.wait is wait:  # A pool may have given the connection to another call.
             vars(connection).pop("wait", None)
-    if last_statuses[:1] == [ABORTED]:
-        raise unsupported(_ROLLED_BACK)
+        if not error_class and last_statuses[:1] == [ABORTED]:
+            raise unsupported(_ROLLED_BACK)
+
+    connection.wait = wait
+    until.push(end)
 
 
 def _checking_tag(
     connection: Any, owner: Any, method: str, translating_errors: AbstractContextManager[object]
-) -> AbstractContextManager[None]:
+) -> replaced:
     """Makes the next call of the owner's method commit on a cursor, because only there does psycopg2 show the tag.
 
     The driver must still end a transaction itself, so it gets an empty one, at the cost of a round trip.

@@ -37,7 +37,7 @@ class _KeptValues:
         patch(*attribute_loader(), _load)
         _by_session[session.hash_key] = self
         until.callback(_by_session.pop, session.hash_key, None)
-        until.enter_context(replaced(session, "get", self._get))
+        replaced(session, "get", self._get).until(until)
         event.listen(session, "do_orm_execute", listener := self._before_statement)
         until.callback(event.remove, session, "do_orm_execute", listener)
 

@@ -53,9 +53,9 @@ def can_replace_cursor(connection: Any, values: Sequence[object]) -> bool:
 
 
 def _plain_executes() -> tuple[object, ...]:
-    from psycopg import AsyncCursor, Cursor
+    import psycopg
 
-    return Cursor.execute, AsyncCursor.execute
+    return psycopg.Cursor.execute, psycopg.AsyncCursor.execute
 
 
 class Batch:
@@ -124,7 +124,7 @@ class Batch:
 
     def _steps(self, statements: list[tuple[bytes, list[bytes | None]]]) -> _Steps:
         """Sends the statements and collects their results. Yields to wait for the socket: True if it must write."""
-        from psycopg import OperationalError, pq
+        import psycopg
 
         libpq = self.connection.pgconn
         libpq.enter_pipeline_mode()
@@ -134,31 +134,31 @@ class Batch:
         while libpq.flush():
             yield True
             libpq.consume_input()
-        while not self._results or self._results[-1].status != pq.ExecStatus.PIPELINE_SYNC:
+        while not self._results or self._results[-1].status != psycopg.pq.ExecStatus.PIPELINE_SYNC:
             while libpq.is_busy():
                 yield False
                 libpq.consume_input()
             if (result := libpq.get_result()) is not None:
                 self._results.append(result)
-            if libpq.status == pq.ConnStatus.BAD:
-                raise OperationalError("the connection is lost")
+            if libpq.status == psycopg.pq.ConnStatus.BAD:
+                raise psycopg.OperationalError("the connection is lost")
         libpq.exit_pipeline_mode()
 
     def _error(self) -> Exception | None:
-        from psycopg import errors, pq
+        import psycopg
 
-        failed = (result for result in self._results if result.status == pq.ExecStatus.FATAL_ERROR)
-        return next(map(errors.error_from_result, failed), None)
+        failed = (result for result in self._results if result.status == psycopg.pq.ExecStatus.FATAL_ERROR)
+        return next(map(psycopg.errors.error_from_result, failed), None)
 
     def _row(self) -> Row | None:
         """Raises the first error among the results, or else returns the first row, converted to Python values."""
-        from psycopg import adapt
+        import psycopg.adapt
 
         if error := self._error():
             raise error
         for result in self._results:
             if result.ntuples:
-                loader = adapt.Transformer(self.connection)
+                loader = psycopg.adapt.Transformer(self.connection)
                 loader.set_pgresult(result)
                 return loader.load_row(0, tuple)
         return None

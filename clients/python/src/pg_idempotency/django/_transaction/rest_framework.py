@@ -59,7 +59,7 @@ def _override(exchange: Exchange, view: Any) -> None:
             with ExitStack() as stack:
                 if exchange.is_open and not exchange.in_request_transaction:
                     # Under non_atomic_requests, REST framework would mistake our block for that of ATOMIC_REQUESTS.
-                    stack.enter_context(replaced(exchange.connection, "set_rollback", _within_own_block(exchange)))
+                    replaced(exchange.connection, "set_rollback", _within_own_block(exchange)).until(stack)
                 return handle_exception(error)
         except BaseException as unhandled:
             if not isinstance(unhandled, Exception):

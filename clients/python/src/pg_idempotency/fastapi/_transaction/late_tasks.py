@@ -27,8 +27,8 @@ class LateTasks:
         if not self.tasks:
             self._context, self.uploads = copy_context(), upload_closers(self._scope).pop_all()
             self._exit_stack.enter_context(self._until_tasks)
-            self._until_tasks.enter_context(replaced(self._session, "expire_on_commit", False))
-            self._exit_stack.enter_context(replaced(self._session, "close", self._close_later))
+            replaced(self._session, "expire_on_commit", False).until(self._until_tasks)
+            replaced(self._session, "close", self._close_later).until(self._exit_stack)
             listen(self._session, "after_commit", self._note_commit, self._exit_stack)
         self.tasks.append(task)
 
