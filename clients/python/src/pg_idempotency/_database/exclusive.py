@@ -1,8 +1,6 @@
 """Rejects concurrent calls on one connection, where one call's COMMIT would also commit another's unfinished work."""
 
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from contextvars import ContextVar
 
 from ..errors import ConfigurationError
@@ -16,27 +14,30 @@ _running: dict[int, list[object]] = {}
 _lock = threading.Lock()
 
 
-@contextmanager
-def exclusive(connection: object) -> Iterator[None]:
+class exclusive:
     """Marks the connection as in use during the block. Raises `ConfigurationError` for a call that is not nested."""
-    call = object()
-    with _lock:
-        calls = _running.setdefault(id(connection), [])
-        if calls and calls[-1] not in _enclosing.get():
-            raise ConfigurationError("the connection is in use by a concurrent call; use one connection per call")
-        calls.append(call)
-    token = _enclosing.set((*_enclosing.get(), call))
-    # A call has its own key, so it may use a second connection of an enclosing handler.
-    guard = current_guard.set(NO_HANDLER)
-    try:
-        yield
-    finally:
+
+    def __init__(self, connection: object) -> None:
+        self._id, self._call = id(connection), object()
+
+    def __enter__(self) -> None:
+        enclosing = _enclosing.get()
         with _lock:
-            calls.remove(call)
-            if not calls:
-                del _running[id(connection)]
-        current_guard.reset(guard)
-        _enclosing.reset(token)
+            calls = self._calls = _running.setdefault(self._id, [])
+            if calls and calls[-1] not in enclosing:
+                raise ConfigurationError("the connection is in use by a concurrent call; use one connection per call")
+            calls.append(self._call)
+        self._token = _enclosing.set((*enclosing, self._call))
+        # A call has its own key, so it may use a second connection of an enclosing handler.
+        self._guard_token = current_guard.set(NO_HANDLER)
+
+    def __exit__(self, *_: object) -> None:
+        with _lock:
+            self._calls.remove(self._call)
+            if not self._calls:
+                del _running[self._id]
+        current_guard.reset(self._guard_token)
+        _enclosing.reset(self._token)
 
 
 def depth(connection: object) -> int:

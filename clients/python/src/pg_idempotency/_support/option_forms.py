@@ -16,6 +16,7 @@ from ..errors import InvalidArgumentError, with_entry
 MAX_LEASE = timedelta(days=30).total_seconds()
 # An interval cannot be infinite before PostgreSQL 17, so an infinite wait becomes about 30 years.
 _INDEFINITELY = 10**9
+_TEXT = re.compile("[^\0\ud800-\udfff]+")
 _INTERVAL_SETTINGS = "retention", "tombstone_retention", "retry_window", "wait_timeout", "lease", "repeatable_for"
 
 
@@ -70,7 +71,7 @@ def optional(rule: Rule) -> Rule:
 
 def is_text(value: object) -> bool:
     """Whether this is a non-empty string without NUL or surrogates, which PostgreSQL cannot store."""
-    return isinstance(value, str) and re.fullmatch("[^\0\ud800-\udfff]+", value) is not None
+    return isinstance(value, str) and _TEXT.fullmatch(value) is not None
 
 
 FLAG = Rule("True or False", lambda value: isinstance(value, int) and value in (0, 1), bool)
@@ -79,7 +80,7 @@ _TIME = duration("at least 0", lambda time: time >= 0)
 
 CORE = {
     "schema": Rule("the name of a schema, such as 'idempotency'", is_text),
-    "commit": Rule("True, False or None", lambda value: isinstance(value, bool | None)),
+    "commit": Rule("True, False or None", lambda value: value is None or isinstance(value, bool)),
     "wait_timeout": optional(_TIME._replace(convert=lambda value: min(seconds(value), _INDEFINITELY))),
     "lease": duration("above 0 and at most 30 days", lambda time: 0 < time <= MAX_LEASE),
     "record": optional(FUNCTION),

@@ -1,13 +1,13 @@
 """Changes an object of a library for the length of a block."""
 
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 
 _ABSENT = object()
 
 
 class replaced:
-    """Overrides an attribute or a method of one object, in a `with` block or `until` a stack is closed."""
+    """Overrides an attribute or a method of one object."""
 
     def __init__(self, target: object, name: str, value: object) -> None:
         getattr(target, name)  # Fails if the library has renamed it.
@@ -23,13 +23,14 @@ class replaced:
         else:
             self._attributes[self._name] = self._previous
 
-    def until(self, stack: ExitStack) -> None:
-        """Is several times faster than the stack's enter_context(), which inspects its argument since Python 3.15."""
-        self.__enter__()
-        stack.callback(self.__exit__)
+
+def enter_until(stack: ExitStack, context: AbstractContextManager[object]) -> None:
+    """Enters a context manager that need not see an exception. Since Python 3.15, enter_context() is much slower."""
+    context.__enter__()
+    stack.callback(context.__exit__, None, None, None)
 
 
 def postpone(target: object, method: str, until: ExitStack) -> None:
     """Makes calls of a method without arguments wait until the stack is closed."""
     due = until.enter_context(ExitStack())
-    replaced(target, method, partial(due.callback, getattr(target, method))).until(until)
+    enter_until(until, replaced(target, method, partial(due.callback, getattr(target, method))))

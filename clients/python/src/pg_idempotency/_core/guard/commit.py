@@ -5,13 +5,13 @@ nor psycopg2 reports.
 """
 
 from collections.abc import Generator
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, cast
 
 from ..._database.drivers import AsyncDriver, Django, Driver, Psycopg2, is_instance
 from ..._database.statements import ABORTED, IDLE
 from ..._database.status import transaction_status
-from ..._support.replaced import replaced
+from ..._support.replaced import enter_until, replaced
 from .rules import Guard, unsupported
 
 _ROLLED_BACK = "a statement failed after the callback had returned, so nothing was committed"
@@ -19,46 +19,45 @@ _ROLLED_BACK = "a statement failed after the callback had returned, so nothing w
 
 def confirm_commit(database: Driver | AsyncDriver, guard: Guard) -> None:
     """Makes the end of the database's transaction raise an error if it has not committed."""
-    connection, until = guard.raw_connection, database.until_end
+    connection = guard.raw_connection
     if is_instance(connection, "psycopg", "BaseConnection"):
-        _check_status(connection, until)
-    elif not is_instance(connection, "psycopg2.extensions", "connection"):
-        return
-    elif isinstance(database, Django):
-        _checking_tag(connection, database.connection, "commit", database.connection.wrap_database_errors).until(until)
-    elif isinstance(database, Psycopg2):
-        _checking_tag(connection, database, "commit_open_transaction", nullcontext()).until(until)
-    else:  # SQLAlchemy commits through its pool's proxy.
-        _checking_tag(connection, cast(Any, guard).connection.connection, "commit", nullcontext()).until(until)
+        _check_status(database, connection)
+    elif is_instance(connection, "psycopg2.extensions", "connection"):
+        if isinstance(database, Django):
+            check = _checking_tag(connection, database.connection, "commit", database.connection.wrap_database_errors)
+        elif isinstance(database, Psycopg2):
+            check = _checking_tag(connection, database, "commit_open_transaction", nullcontext())
+        else:  # SQLAlchemy commits through its pool's proxy.
+            check = _checking_tag(connection, cast(Any, guard).connection.connection, "commit", nullcontext())
+        enter_until(database.until_end, check)
 
 
-def _check_status(connection: Any, until: ExitStack) -> None:
-    """Notes the status that COMMIT meets. psycopg passes each exchange to wait(), while it holds the connection."""
-    last_statuses: list[int] = []
+def _check_status(database: Driver | AsyncDriver, connection: Any) -> None:
+    """Checks the status that COMMIT meets. psycopg passes each exchange to wait(), while it holds the connection."""
+    has_ended = False
 
     def watched(exchange: Generator[Any, Any, object]) -> Generator[Any, Any, object]:
+        nonlocal has_ended
         status = connection.pgconn.transaction_status
         result = yield from exchange
-        if status != IDLE and connection.pgconn.transaction_status == IDLE:
-            last_statuses.append(status)
+        if not has_ended and status != IDLE and connection.pgconn.transaction_status == IDLE:
+            has_ended, database.commit_error = True, unsupported(_ROLLED_BACK) if status == ABORTED else None
         return result
 
     def wait(exchange: Generator[Any, Any, object], *arguments: object, **options: object) -> object:
         return type(connection).wait(connection, watched(exchange), *arguments, **options)
 
-    def end(error_class: object, *_: object) -> None:
+    def restore() -> None:
         if connection.wait is wait:  # A pool may have given the connection to another call.
             vars(connection).pop("wait", None)
-        if not error_class and last_statuses[:1] == [ABORTED]:
-            raise unsupported(_ROLLED_BACK)
 
     connection.wait = wait
-    until.push(end)
+    database.until_end.callback(restore)
 
 
 def _checking_tag(
     connection: Any, owner: Any, method: str, translating_errors: AbstractContextManager[object]
-) -> replaced:
+) -> AbstractContextManager[None]:
     """Makes the next call of the owner's method commit on a cursor, because only there does psycopg2 show the tag.
 
     The driver must still end a transaction itself, so it gets an empty one, at the cost of a round trip.

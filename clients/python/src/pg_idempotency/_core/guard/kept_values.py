@@ -16,7 +16,7 @@ from sqlalchemy.orm.attributes import set_committed_value
 
 from ..._support.patches import patch
 from ..._support.private_names import attribute_loader
-from ..._support.replaced import replaced
+from ..._support.replaced import enter_until, replaced
 
 _by_session: WeakValueDictionary[int | None, "_KeptValues"] = WeakValueDictionary()
 
@@ -37,7 +37,7 @@ class _KeptValues:
         patch(*attribute_loader(), _load)
         _by_session[session.hash_key] = self
         until.callback(_by_session.pop, session.hash_key, None)
-        replaced(session, "get", self._get).until(until)
+        enter_until(until, replaced(session, "get", self._get))
         event.listen(session, "do_orm_execute", listener := self._before_statement)
         until.callback(event.remove, session, "do_orm_execute", listener)
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from inspect import currentframe
 from typing import Any
 
-from ..._support.replaced import replaced
+from ..._support.replaced import enter_until, replaced
 from .._request import is_api_request
 from . import boundary
 from .reservation import Exchange
@@ -59,7 +59,7 @@ def _override(exchange: Exchange, view: Any) -> None:
             with ExitStack() as stack:
                 if exchange.is_open and not exchange.in_request_transaction:
                     # Under non_atomic_requests, REST framework would mistake our block for that of ATOMIC_REQUESTS.
-                    replaced(exchange.connection, "set_rollback", _within_own_block(exchange)).until(stack)
+                    enter_until(stack, replaced(exchange.connection, "set_rollback", _within_own_block(exchange)))
                 return handle_exception(error)
         except BaseException as unhandled:
             if not isinstance(unhandled, Exception):

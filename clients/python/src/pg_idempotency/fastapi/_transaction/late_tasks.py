@@ -10,7 +10,7 @@ from starlette.types import Scope
 from ..._core.guard.session_events import listen
 from ..._database.exclusive import current_guard
 from ..._support.private_names import upload_closers
-from ..._support.replaced import replaced
+from ..._support.replaced import enter_until, replaced
 
 
 class LateTasks:
@@ -27,8 +27,8 @@ class LateTasks:
         if not self.tasks:
             self._context, self.uploads = copy_context(), upload_closers(self._scope).pop_all()
             self._exit_stack.enter_context(self._until_tasks)
-            replaced(self._session, "expire_on_commit", False).until(self._until_tasks)
-            replaced(self._session, "close", self._close_later).until(self._exit_stack)
+            enter_until(self._until_tasks, replaced(self._session, "expire_on_commit", False))
+            enter_until(self._exit_stack, replaced(self._session, "close", self._close_later))
             listen(self._session, "after_commit", self._note_commit, self._exit_stack)
         self.tasks.append(task)
 
