@@ -103,6 +103,40 @@ describe('express', () => {
     });
   }
 
+  for (const [thrown, status] of [
+    [404, 500],
+    [503, 503],
+  ]) {
+    for (const [ending, responders] of Object.entries({ 'passes on': [], 'responds to': [onError] })) {
+      test(`the loss is logged if an error handler writes and ${ending} a ${thrown}`, async () => {
+        const logged = [];
+        const build = (api, _, { write }) =>
+          api
+            .post('/', (req, res, next) => next(httpError(thrown)))
+            .use((error, req, res, next) => write(req).then(() => next(error)), ...responders);
+        assert.deepEqual(await send(build, KEY, { log: (error) => logged.push(error) }), { status, rows: 0 });
+        assert.equal(logged.length, 1);
+        assert.match(logged[0].message, /writes of an error handler inside/);
+      });
+    }
+  }
+
+  test("an error handler's query that fails in an aborted transaction does not change the status", async () => {
+    const failQuietly = (req, sql) =>
+      transactionOf(req)
+        .query(sql)
+        .catch(() => {});
+    const build = (api, _, { write }) =>
+      api
+        .post('/', (req, res, next) =>
+          write(req)
+            .then(() => failQuietly(req, 'SELECT 1 / 0'))
+            .then(() => next(httpError(409))),
+        )
+        .use(after((req) => failQuietly(req, 'SELECT count(*)')));
+    assert.deepEqual(await send(build, KEY), { status: 409, rows: 0 });
+  });
+
   test("neither an error handler's read nor a write that follows the error changes the status", async () => {
     const build = (api, _, { write }) =>
       api
