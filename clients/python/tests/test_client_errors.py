@@ -420,6 +420,46 @@ def test_error_of_the_package_keeps_a_committed_write(adapter, database, fail, e
 
 
 @problems
+@pytest.mark.parametrize("undoes_write", [False, True])
+def test_error_handler_decides_about_an_error_of_the_package_after_a_write(
+    adapter, database, fail, expected, undoes_write
+):
+    def on_error(writer):
+        if undoes_write:
+            writer.commit("DELETE FROM entry")
+        return 402
+
+    send = adapter(lambda writer: writer.commit(WRITE) or fail(writer), on_error)
+    compare(database, send, 402, "" if undoes_write else "a")
+
+
+@problems
+def test_error_of_the_package_rolls_back_if_its_error_handler_fails(adapter, database, fail, expected):
+    send = adapter(lambda writer: writer.commit(WRITE) or fail(writer), lambda _: 1 / 0)
+    with suppress(ZeroDivisionError):  # Flask calls a handler for all exceptions again, and then has no response.
+        assert send(new_key()).status_code == 500
+    assert rows(database) == []
+
+
+@only(["django"])
+def test_error_of_the_package_commits_nothing_of_a_manual_transaction(adapter, database):
+    view = django_view(lambda writer: writer.commit(WRITE) or raise_insufficient_balance(writer), None)
+
+    def committing(request):
+        transaction.set_autocommit(False)
+        try:
+            response = view(request)
+            transaction.commit()
+            return response
+        finally:
+            transaction.rollback()
+            transaction.set_autocommit(True)
+
+    django_support.sender(committing)(new_key())
+    assert rows(database) == []
+
+
+@problems
 def test_error_of_the_package_frees_the_key_without_a_write(adapter, fail, expected):
     handlers = [lambda _: 201, lambda writer: writer.commit("SELECT random()") and fail(writer)]
     send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()

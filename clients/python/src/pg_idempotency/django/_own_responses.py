@@ -1,5 +1,7 @@
 """Converts the package's responses to those of Django."""
 
+from collections.abc import Collection
+
 from django.db import connections
 from django.http import HttpResponse
 
@@ -12,13 +14,14 @@ def problem_response(problem: Response) -> HttpResponse:
     return django_response(problem)
 
 
-def roll_back_request_transactions(*, keep: str | None = None) -> None:
-    """Marks the transactions of ATOMIC_REQUESTS for rollback, except that of the alias `keep`.
+def roll_back_request_transactions(*, keep: Collection[str] = ()) -> None:
+    """Marks the transactions of ATOMIC_REQUESTS for rollback, except those of the aliases in `keep`.
 
     Once an exception has become a response, Django would otherwise commit them.
     """
     for connection in connections.all(initialized_only=True):
-        if connection.alias != keep and connection.settings_dict["ATOMIC_REQUESTS"] and Django(connection).in_block():
+        is_atomic = connection.settings_dict["ATOMIC_REQUESTS"] and connection.alias not in keep
+        if is_atomic and Django(connection).in_block():
             connection.set_rollback(True)
 
 

@@ -115,7 +115,7 @@ def _begin(reservation: SessionReservation) -> http.Response | None:
 
 
 def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
-    """Calls the view. Ends the transaction after an interruption or a known error, and leaves the rest to Flask."""
+    """Calls the view. Rolls back after an interruption or a known error, and leaves other exceptions to Flask."""
     reservation.raised, request.environ[_RUNNING] = False, True
     try:
         return handler()
@@ -124,10 +124,9 @@ def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
         if not isinstance(error, Exception):
             _discard()
         elif problem := http.problem(reservation.guard.failure or error):
-            problem = reservation.reject(problem)
-            _discard()
-            reservation.run_after_commit()
-            _abort_with(problem)
+            if response := reservation.reject(error, problem):
+                _discard()
+                _abort_with(response)
         raise
     finally:
         del request.environ[_RUNNING]
@@ -202,7 +201,12 @@ def _wrap_exception_handling(app: Flask) -> None:
             reservation.fail(error, status)
             if not reservation.is_open:
                 _close()
-        return handle(error)
+        try:
+            return handle(error)
+        except Exception as unhandled:
+            if problem := reservation and reservation.unhandled_problem(unhandled):
+                return _flask_response(problem)
+            raise
 
     app.handle_user_exception = handle_user_exception  # type: ignore[assignment,method-assign]
 
