@@ -590,3 +590,22 @@ def test_middleware_decides_about_its_own_transaction(database, commits):
         return response
 
     compare(database, send_to(app), 403, "a" * commits, stored=commits)
+
+
+def test_error_of_the_package_does_not_hide_a_rollback_for_a_dependency_of_fastapi(database):
+    def auditing():
+        try:
+            yield "ada"
+        except pg_idempotency.InsufficientBalanceError:
+            with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+                connection.execute(text("INSERT INTO entry (item) VALUES ('audit')"))
+            raise
+
+    def endpoint(session: S):
+        add(session)
+        session.commit()
+        raise_insufficient_balance(session)
+
+    database.execute("DELETE FROM entry")
+    assert reason(send_to(application(endpoint, closing, auditing))(new_key())) == CONFIGURATION
+    assert rows(database) == ["audit"]
