@@ -1,6 +1,7 @@
 """A 4xx keeps the writes that the handler has committed, as it does without a key, and otherwise stores nothing."""
 
 from contextlib import suppress
+from functools import partial
 
 import django_support
 import fastapi
@@ -11,6 +12,7 @@ from adapter_support import DJANGO, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.db import IntegrityError, connections, transaction
+from django.test import RequestFactory
 from rest_framework.views import APIView
 from rules_support import fastapi_app, flask_app, send_to
 from sqlalchemy import exc, text
@@ -609,3 +611,27 @@ def test_error_of_the_package_does_not_hide_a_rollback_for_a_dependency_of_fasta
     database.execute("DELETE FROM entry")
     assert reason(send_to(application(endpoint, closing, auditing))(new_key())) == CONFIGURATION
     assert rows(database) == ["audit"]
+
+
+@pytest.fixture
+def in_test_case(database):
+    """Has written a row in a block like that of Django's TestCase."""
+    block = transaction.atomic()
+    block._from_testcase = True
+    with block:
+        django_support.add("fixture")
+        yield
+        transaction.set_rollback(True)
+
+
+@pytest.mark.parametrize(("statement", "retry"), [("SELECT 1", 201), (NO_ROWS, 201), (WRITE, 403), (CALL, 403)])
+def test_fixture_of_a_test_case_is_no_write_of_the_view(in_test_case, statement, retry):
+    handlers = [lambda writer: writer.commit(WRITE) or 201, forbidding("returned", statement)]
+    view = django_view(lambda writer: handlers.pop()(writer), None)
+    request = partial(RequestFactory().post, "/", headers=new_key())
+    assert [view(request()).status_code for _ in range(2)] == [403, retry]
+
+
+def test_fixture_of_a_test_case_does_not_hide_an_unused_transaction(in_test_case):
+    view = django_view(lambda _: 201, None, unused_transaction="error")
+    assert view(RequestFactory().post("/", headers=new_key())).status_code == 500
