@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import express from 'express';
 import Fastify from 'fastify';
 import { Hono } from 'hono';
-import { transactionalPool, transactionOf } from 'pg-idempotency';
+import { InProgressError, transactionalPool, transactionOf } from 'pg-idempotency';
 import { captureBody, idempotency } from 'pg-idempotency/express';
 import { idempotency as forFastify } from 'pg-idempotency/fastify';
 import { idempotency as forHono } from 'pg-idempotency/hono';
@@ -120,6 +120,32 @@ describe('express', () => {
       });
     }
   }
+
+  test("the package's 409 stays if an error handler writes and passes it on", async () => {
+    const build = (api, _, { write }) =>
+      api
+        .post('/', (req, res, next) => next(new InProgressError('an inner key is in use')))
+        .use((error, req, res, next) => write(req).then(() => next(error)));
+    assert.deepEqual(await send(build, KEY, { log() {} }), { status: 409, rows: 0 });
+  });
+
+  test("a 503 does not wait for the handler's query, although an error handler has sent another", async () => {
+    const holder = await pool.connect();
+    await holder.query('SELECT pg_advisory_lock(503)');
+    const startQuery = (req, sql) =>
+      void transactionOf(req)
+        .query(sql)
+        .catch(() => {});
+    const build = (api, _, { write }) =>
+      api
+        .post('/', async (req, res, next) => {
+          await write(req);
+          startQuery(req, 'SELECT pg_advisory_xact_lock(503)');
+          next(httpError(503));
+        })
+        .use((error, req, res, next) => (startQuery(req, "SELECT lower('A')"), onError(error, req, res, next)));
+    assert.deepEqual(await send(build, KEY).finally(() => holder.release(true)), { status: 503, rows: 0 });
+  });
 
   test("an error handler's query that fails in an aborted transaction does not change the status", async () => {
     const failQuietly = (req, sql) =>
