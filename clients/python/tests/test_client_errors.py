@@ -604,9 +604,7 @@ def test_error_of_the_package_does_not_hide_a_rollback_for_a_dependency_of_fasta
             raise
 
     def endpoint(session: S):
-        add(session)
-        session.commit()
-        raise_insufficient_balance(session)
+        order_without_a_debit(session)
 
     database.execute("DELETE FROM entry")
     assert reason(send_to(application(endpoint, closing, auditing))(new_key())) == CONFIGURATION
@@ -635,3 +633,44 @@ def test_fixture_of_a_test_case_is_no_write_of_the_view(in_test_case, statement,
 def test_fixture_of_a_test_case_does_not_hide_an_unused_transaction(in_test_case):
     view = django_view(lambda _: 201, None, unused_transaction="error")
     assert view(RequestFactory().post("/", headers=new_key())).status_code == 500
+
+
+def order_without_a_debit(session):
+    add(session)
+    session.commit()
+    raise_insufficient_balance(session)
+
+
+def test_error_handler_cannot_silently_fail_to_undo_a_write_on_a_second_connection(database):
+    def undo(_):
+        with engine.begin() as connection:
+            connection.execute(text("DELETE FROM entry"))
+        return "", 402
+
+    app = flask_app(order_without_a_debit)
+    app.register_error_handler(pg_idempotency.InsufficientBalanceError, undo)
+    assert reason(send_to(app)(new_key())) == CONFIGURATION
+    assert rows(database) == []
+
+
+def test_transient_error_of_the_package_keeps_its_status_after_an_error_handlers_write(database):
+    def audit(error):
+        add(app.session, "audit")
+        app.session.commit()
+        raise error
+
+    database.execute("DELETE FROM entry")
+    database.execute("""SELECT idempotency.configure_operation('poor:v1', '{"transient_statuses": [403]}')""")
+    app = flask_app(order_without_a_debit, operation="poor:v1")
+    app.register_error_handler(pg_idempotency.InsufficientBalanceError, audit)
+    assert reason(send_to(app)(new_key())) == (403, "insufficient_balance")
+    assert rows(database) == ["audit"]
+
+
+def test_error_of_the_package_keeps_a_write_of_an_api_view_that_is_called_directly(database):
+    class View(APIView):
+        post = staticmethod(django_view(lambda it: it.commit(WRITE) or raise_insufficient_balance(it), None))
+
+    database.execute("DELETE FROM entry")
+    assert View.as_view()(RequestFactory().post("/", headers=new_key())).status_code == 403
+    assert rows(database) == ["a"]

@@ -11,6 +11,7 @@ from inspect import currentframe
 from typing import Any
 
 from ..._support.replaced import enter_until, replaced
+from .._own_responses import django_response
 from .._request import is_api_request
 from . import boundary
 from .reservation import Exchange
@@ -64,6 +65,8 @@ def _override(exchange: Exchange, view: Any) -> None:
         except BaseException as unhandled:
             if not isinstance(unhandled, Exception):
                 exchange.close()
+            elif not exchange.is_adopted and (problem := exchange.unhandled_problem(unhandled)):
+                return django_response(problem)
             exchange.abort(unhandled)
             raise
 

@@ -204,6 +204,7 @@ def _wrap_exception_handling(app: Flask) -> None:
         try:
             return handle(error)
         except Exception as unhandled:
+            reservation = request.environ.get(_RESERVATION)  # An error handler's write may have closed it.
             if problem := reservation and reservation.unhandled_problem(unhandled):
                 return _flask_response(problem)
             raise
