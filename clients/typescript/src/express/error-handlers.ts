@@ -19,13 +19,13 @@ interface Routing {
 
 type Observer = Pick<Run, 'enterErrorHandler' | 'resume'>;
 
-const { observers, wrapped } = sharedState('express-error-handlers', {
-  observers: new WeakMap<object, Observer>(),
-  wrapped: new WeakSet<Layer>(),
-});
+const wrapped = sharedState('express-error-handlers', new WeakSet<Layer>());
+// In a WeakMap, the observer would keep each request alive until a full garbage collection.
+const OBSERVER = Symbol.for('pg-idempotency.v1.error-observer');
 
 /** Lets `observer` call the request's watched error handlers, and the handlers that they resume. */
-export const observeErrors = (request: object, observer: Observer): void => void observers.set(request, observer);
+export const observeErrors = (request: object, observer: Observer): void =>
+  void Object.defineProperty(request, OBSERVER, { value: observer, configurable: true });
 
 // Reading `router` throws in Express 4, which has `lazyrouter`.
 const stackOf = (owner: Routing): unknown =>
@@ -52,7 +52,7 @@ function replace(layer: Layer, handle: Layer['handle']): void {
 const reporting =
   (handle: ErrorRequestHandler): ErrorRequestHandler =>
   (error, request, response, next) => {
-    const observer = observers.get(request);
+    const observer = Reflect.get(request, OBSERVER) as Observer | undefined;
     if (!observer) return handle(error, request, response, next);
     const resume: NextFunction = (passed?: unknown) =>
       isNextError(passed) ? next(passed) : observer.resume(() => next(passed));
