@@ -41,7 +41,9 @@ def _check_status(database: Driver | AsyncDriver, connection: Any) -> None:
         status = connection.pgconn.transaction_status
         result = yield from exchange
         if not has_ended and status != IDLE and connection.pgconn.transaction_status == IDLE:
-            has_ended, database.commit_error = True, unsupported(_ROLLED_BACK) if status == ABORTED else None
+            has_ended = True
+            if status == ABORTED:
+                database.commit_error = unsupported(_ROLLED_BACK)
         return result
 
     def wait(exchange: Generator[Any, Any, object], *arguments: object, **options: object) -> object:
