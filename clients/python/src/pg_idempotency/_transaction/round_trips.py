@@ -14,12 +14,15 @@ from typing import Any
 
 from sqlalchemy import Connection, Engine, event
 from sqlalchemy.engine.default import DefaultDialect
+from sqlalchemy.exc import DBAPIError
 
 from .._core.guard.sqlalchemy import SqlAlchemyGuard, note_unsent
 from .._database.drivers import SqlAlchemy
 from .._database.round_trips import pipeline
 from .._database.statements import ABORTED, IDLE, IN_TRANSACTION, Call, Row
 from .._support.patches import patch
+from ..errors import sqlstate
+from .reservation import IN_FAILED_TRANSACTION
 
 # SQLAlchemy's first savepoint on a connection. If it chooses another name, both statements are sent as usual.
 _NAME = "sa_savepoint_1"
@@ -84,9 +87,22 @@ class RequestConnection(SqlAlchemy):
     def commits_aborted_transaction(self) -> bool:
         """Whether a RELEASE stands for the session's COMMIT, which the server would turn into a rollback."""
         guard = self.guard
-        if not guard.emulates_commits or guard.status() != ABORTED or not guard.session:
+        if not guard.emulates_commits or not guard.session or not self._is_aborted():
             return False
         return len(guard.history.savepoint_names()) == 1 and not guard.session.get_nested_transaction()
+
+    def _is_aborted(self) -> bool:
+        """asyncpg hides that status, and its own errors have a SQLSTATE too, so after an error the server is asked."""
+        if (status := self.guard.status()) != IN_TRANSACTION or not self.guard.is_aborted:
+            return status == ABORTED
+        try:
+            with self.guard.paused():
+                self.execute("SELECT 1")
+        except DBAPIError as error:
+            if sqlstate(error) != IN_FAILED_TRANSACTION:
+                raise
+            return True
+        return False
 
     def intercept(self, sql: str, values: Any) -> bool:
         """Sends the reservation in a pipeline with the session's first SAVEPOINT. Returns False if it has not."""
