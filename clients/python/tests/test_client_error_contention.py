@@ -3,13 +3,14 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
+from threading import Barrier
 
 import psycopg
 import pytest
 from adapter_support import only
 from callback_places import Delivery
 from comparison import new_key, rows
-from django.db import connections
+from django.db import connections, transaction
 from rules_support import until
 from test_contention import BLOCKED
 from test_core import with_subject
@@ -80,3 +81,28 @@ def test_callbacks_commit_the_same_rows_as_without_a_key(database, place, kind):
         return rows(database)
 
     assert rows_after(place) == rows_after("unprotected") == ["count xx", "saw count x", "saw count xx"]
+
+
+@only(["django"])
+def test_requests_can_insert_a_child_and_then_lock_its_parent(adapter, database):
+    """This would deadlock if the adapter checked a deferred foreign key after each statement."""
+    both_have_inserted = Barrier(2, timeout=30)
+
+    def pay(writer):
+        writer.commit("INSERT INTO payment VALUES (7)")
+        both_have_inserted.wait()
+        with transaction.atomic():
+            writer.commit("SELECT 1 FROM wallet WHERE id = 7 FOR UPDATE")
+        return 201
+
+    def post(key):
+        with closing(connections["default"]):
+            return send(key).status_code
+
+    database.execute("INSERT INTO wallet (id) VALUES (7)")
+    send = adapter(pay)
+    try:
+        with ThreadPoolExecutor(2) as threads:
+            assert list(threads.map(post, [new_key(), new_key()])) == [201, 201]
+    finally:
+        database.execute("DELETE FROM payment; DELETE FROM wallet WHERE id = 7")
