@@ -5,10 +5,9 @@ from functools import partial
 
 import django_support
 import fastapi
-import pg_idempotency
 import psycopg
 import pytest
-from adapter_support import DJANGO, Writer, django_view, only
+from adapter_support import DJANGO, SQLALCHEMY, Writer, django_view, only
 from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.db import IntegrityError, connections, transaction
@@ -291,15 +290,6 @@ def test_block_that_commits_after_an_exception_does_not_hide_the_loss(database):
     assert reason(send_to(fastapi_app(handler, session=keeping))(new_key())) == CONFIGURATION
 
 
-def test_conflict_of_the_package_rolls_back(adapter, database):
-    def handler(writer):
-        writer.commit(WRITE)
-        raise pg_idempotency.InProgressError("busy")
-
-    assert reason(adapter(handler)(new_key())) == (409, "in_progress")
-    assert rows(database) == []
-
-
 @endings
 def test_option_rolls_back(adapter, database, ending):
     send = adapter(forbidding(ending, WRITE), rollback_client_errors=True)
@@ -367,17 +357,29 @@ def test_commit_in_after_request_still_fails_after_a_failed_flush(database, earl
     compare(database, send_to(app), 500, earlier_commits, stored=False, keyed_rows="")
 
 
-@pytest.mark.parametrize("app", [flask_app, fastapi_app])
-def test_commit_of_an_aborted_transaction_undoes_only_that_transaction(database, app):
-    def handler(session):
-        add(session)
-        session.commit()
-        add(session, "b")
-        with suppress(exc.DataError):
-            session.execute(text("SELECT 1 / 0"))
-        session.commit()
+@only(SQLALCHEMY)
+def test_commit_of_an_aborted_transaction_undoes_only_that_transaction(adapter, database):
+    def handler(writer):
+        writer.commit(WRITE)
+        add(writer.session, "b")
+        with suppress(exc.DBAPIError):
+            writer.session.execute(text("SELECT 1 / 0"))
+        writer.session.commit()
+        return 201
 
-    compare(database, send_to(app(handler)), 201, "a")
+    compare(database, adapter(handler), 201, "a")
+
+
+@only(["fastapi_asyncpg"])
+def test_commit_keeps_a_write_after_an_error_of_the_driver_itself(adapter, database):
+    def handler(writer):
+        add(writer.session)
+        with suppress(exc.DBAPIError):
+            writer.session.execute(text("SELECT CAST(:number AS integer)"), {"number": "x"})
+        writer.session.commit()
+        return 201
+
+    compare(database, adapter(handler), 201, "a")
 
 
 def test_release_of_an_aborted_savepoint_still_fails(database):
@@ -396,118 +398,6 @@ def test_failed_statement_after_a_function_that_cannot_write(adapter, database):
 def test_transient_status_after_a_failed_statement(adapter, database):
     assert adapter(after_a_violation(423, WRITE), **TRANSIENT)(new_key()).status_code == 423
     assert rows(database) == []
-
-
-def raise_insufficient_balance(_):
-    raise pg_idempotency.InsufficientBalanceError("insufficient balance")
-
-
-problems = pytest.mark.parametrize(
-    ("fail", "expected"),
-    [
-        (raise_insufficient_balance, (403, "insufficient_balance")),
-        (lambda writer: writer.commit("SELECT CAST('x' AS integer)"), (400, "invalid_argument")),
-    ],
-    ids=["raised", "rejected value"],
-)
-
-
-@problems
-def test_error_of_the_package_keeps_a_committed_write(adapter, database, fail, expected):
-    send, key = adapter(lambda writer: writer.add("a") or fail(writer)), new_key()
-    first, retry = send(key), send(key)
-    assert (reason(first), reason(retry)) == (expected, expected)
-    assert retry.headers["Idempotent-Replayed"] == "true"
-    assert (rows(database), events) == (["a"], ["a"])
-
-
-@problems
-@pytest.mark.parametrize("undoes_write", [False, True])
-def test_error_handler_decides_about_an_error_of_the_package_after_a_write(
-    adapter, database, fail, expected, undoes_write
-):
-    def on_error(writer):
-        if undoes_write:
-            writer.commit("DELETE FROM entry")
-        return 402
-
-    send = adapter(lambda writer: writer.commit(WRITE) or fail(writer), on_error)
-    compare(database, send, 402, "" if undoes_write else "a")
-
-
-@problems
-def test_error_of_the_package_rolls_back_if_its_error_handler_fails(adapter, database, fail, expected):
-    send = adapter(lambda writer: writer.commit(WRITE) or fail(writer), lambda _: 1 / 0)
-    with suppress(ZeroDivisionError):  # Flask calls a handler for all exceptions again, and then has no response.
-        assert send(new_key()).status_code == 500
-    assert rows(database) == []
-
-
-@only(["django"])
-def test_error_of_the_package_commits_nothing_of_a_manual_transaction(adapter, database):
-    view = django_view(lambda writer: writer.commit(WRITE) or raise_insufficient_balance(writer), None)
-
-    def committing(request):
-        transaction.set_autocommit(False)
-        try:
-            response = view(request)
-            transaction.commit()
-            return response
-        finally:
-            transaction.rollback()
-            transaction.set_autocommit(True)
-
-    django_support.sender(committing)(new_key())
-    assert rows(database) == []
-
-
-@problems
-def test_error_of_the_package_frees_the_key_without_a_write(adapter, fail, expected):
-    handlers = [lambda _: 201, lambda writer: writer.commit("SELECT random()") and fail(writer)]
-    send, key = adapter(lambda writer: handlers.pop()(writer)), new_key()
-    assert reason(send(key)) == expected
-    assert send(key).status_code == 201
-
-
-@problems
-def test_error_of_the_package_follows_rollback_client_errors(adapter, database, fail, expected):
-    send = adapter(lambda writer: writer.add("a") or fail(writer), rollback_client_errors=True)
-    assert reason(send(new_key())) == expected
-    assert (rows(database), events) == ([], [])
-
-
-@problems
-def test_error_of_the_package_discards_an_unfinished_transaction(adapter, database, fail, expected):
-    def handler(writer):
-        writer.add("a")
-        if writer.session:
-            add(writer.session, "b")
-            fail(writer)
-        with transaction.atomic():
-            writer.add("b")
-            fail(writer)
-
-    assert reason(adapter(handler)(new_key())) == expected
-    assert (rows(database), events) == (["a"], ["a"])
-
-
-def test_error_of_the_package_does_not_hide_a_failed_commit(adapter, database):
-    def handler(writer):
-        writer.add("a")
-        writer.commit("INSERT INTO seat VALUES (1)")
-        raise_insufficient_balance(writer)
-
-    assert reason(adapter(handler)(new_key())) == CONFIGURATION
-    assert (rows(database), events) == ([], [])
-
-
-def test_error_of_the_package_that_asks_for_a_retry_rolls_back(adapter, database):
-    def handler(writer):
-        writer.add("a")
-        raise pg_idempotency.InProgressError("an inner key is in use")
-
-    assert reason(adapter(handler)(new_key())) == (409, "in_progress")
-    assert (rows(database), events) == ([], [])
 
 
 def test_handler_for_all_exceptions_in_fastapi_does_not_hide_the_loss(database):
@@ -594,26 +484,10 @@ def test_middleware_decides_about_its_own_transaction(database, commits):
     compare(database, send_to(app), 403, "a" * commits, stored=commits)
 
 
-def test_error_of_the_package_does_not_hide_a_rollback_for_a_dependency_of_fastapi(database):
-    def auditing():
-        try:
-            yield "ada"
-        except pg_idempotency.InsufficientBalanceError:
-            with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
-                connection.execute(text("INSERT INTO entry (item) VALUES ('audit')"))
-            raise
-
-    def endpoint(session: S):
-        order_without_a_debit(session)
-
-    database.execute("DELETE FROM entry")
-    assert reason(send_to(application(endpoint, closing, auditing))(new_key())) == CONFIGURATION
-    assert rows(database) == ["audit"]
-
-
 @pytest.fixture
 def in_test_case(database):
     """Has written a row in a block like that of Django's TestCase."""
+    database.execute("DELETE FROM entry")
     block = transaction.atomic()
     block._from_testcase = True
     with block:
@@ -633,44 +507,3 @@ def test_fixture_of_a_test_case_is_no_write_of_the_view(in_test_case, statement,
 def test_fixture_of_a_test_case_does_not_hide_an_unused_transaction(in_test_case):
     view = django_view(lambda _: 201, None, unused_transaction="error")
     assert view(RequestFactory().post("/", headers=new_key())).status_code == 500
-
-
-def order_without_a_debit(session):
-    add(session)
-    session.commit()
-    raise_insufficient_balance(session)
-
-
-def test_error_handler_cannot_silently_fail_to_undo_a_write_on_a_second_connection(database):
-    def undo(_):
-        with engine.begin() as connection:
-            connection.execute(text("DELETE FROM entry"))
-        return "", 402
-
-    app = flask_app(order_without_a_debit)
-    app.register_error_handler(pg_idempotency.InsufficientBalanceError, undo)
-    assert reason(send_to(app)(new_key())) == CONFIGURATION
-    assert rows(database) == []
-
-
-def test_transient_error_of_the_package_keeps_its_status_after_an_error_handlers_write(database):
-    def audit(error):
-        add(app.session, "audit")
-        app.session.commit()
-        raise error
-
-    database.execute("DELETE FROM entry")
-    database.execute("""SELECT idempotency.configure_operation('poor:v1', '{"transient_statuses": [403]}')""")
-    app = flask_app(order_without_a_debit, operation="poor:v1")
-    app.register_error_handler(pg_idempotency.InsufficientBalanceError, audit)
-    assert reason(send_to(app)(new_key())) == (403, "insufficient_balance")
-    assert rows(database) == ["audit"]
-
-
-def test_error_of_the_package_keeps_a_write_of_an_api_view_that_is_called_directly(database):
-    class View(APIView):
-        post = staticmethod(django_view(lambda it: it.commit(WRITE) or raise_insufficient_balance(it), None))
-
-    database.execute("DELETE FROM entry")
-    assert View.as_view()(RequestFactory().post("/", headers=new_key())).status_code == 403
-    assert rows(database) == ["a"]

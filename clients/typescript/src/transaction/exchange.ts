@@ -9,10 +9,12 @@ export interface Exchange<Request> extends Incoming<Request> {
   /** Starts the handler, and reports its response or error to `run`. */
   start(run: Run): void;
   /**
-   * Set if an error is passed to the framework after writes were rolled back. The adapter calls it with the status that
-   * the framework chooses, and sends the result instead if there is one.
+   * Set if an error is passed to the framework after writes were rolled back, or with `passesOn`. The adapter calls it
+   * with the status that the framework chooses, and sends the result instead if there is one.
    */
   reviewErrorStatus?: (status: number, log?: Log) => HttpResponse | undefined;
+  /** The framework gets the error although the package has a response for it. */
+  passesOn?: boolean;
   /** Whether those writes would have stayed with a 4xx. */
   hasLostCommits?: boolean;
   /**

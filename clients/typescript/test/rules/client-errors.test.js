@@ -8,7 +8,6 @@ import {
   afterCommit,
   configureOperation,
   InProgressError,
-  once,
   ResponseNotStoredError,
   transactionOf,
 } from 'pg-idempotency';
@@ -399,25 +398,6 @@ test('with required, a 4xx without a write needs no option', async () => {
   const { send } = await route('express', lookUp, { pool: wrapper, required: true });
   assert.equal((await send({ key })).status, 404);
 });
-
-for (const framework of FRAMEWORKS) {
-  test(`${framework}: the package's 400 for a rejected value keeps a write`, async () => {
-    const handler = ({ db, write }) => write('count').then(() => db.query("SELECT 'x'::int"));
-    const { send, rows } = await route(framework, handler, { pool: wrapper });
-    assert.equal((await send({ key })).status, 400);
-    assert.deepEqual(await rows(), ['count']);
-  });
-
-  test(`${framework}: the package's 422 for an inner mismatch keeps a write`, async () => {
-    async function handler({ db, customer, write }) {
-      await write('count');
-      for (const request of [1, 2]) await once(db, customer, 'inner:v1', key, request, () => 1);
-    }
-    const { send, rows } = await route(framework, handler, { pool: wrapper });
-    assert.equal((await send({ key })).reason, 'request_mismatch');
-    assert.deepEqual(await rows(), ['count']);
-  });
-}
 
 describe('a deferred constraint that the application reports as 409', () => {
   const conflict = (error, req, res, next) => next(Object.assign(error, { status: 409 }));

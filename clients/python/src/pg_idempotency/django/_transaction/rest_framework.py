@@ -11,7 +11,6 @@ from inspect import currentframe
 from typing import Any
 
 from ..._support.replaced import enter_until, replaced
-from .._own_responses import django_response
 from .._request import is_api_request
 from . import boundary
 from .reservation import Exchange
@@ -65,8 +64,8 @@ def _override(exchange: Exchange, view: Any) -> None:
         except BaseException as unhandled:
             if not isinstance(unhandled, Exception):
                 exchange.close()
-            elif not exchange.is_adopted and (problem := exchange.unhandled_problem(unhandled)):
-                return django_response(problem)
+            elif not exchange.is_adopted and unhandled is exchange.passed_on:
+                return boundary.respond(exchange, unhandled)
             exchange.abort(unhandled)
             raise
 

@@ -25,7 +25,7 @@ from flask import (
     request_tearing_down,
 )
 from sqlalchemy.orm import Session
-from werkzeug.exceptions import HTTPException
+from werkzeug.exceptions import HTTPException, InternalServerError
 
 from ... import http
 from ..._core.guard.rules import Guard
@@ -115,18 +115,18 @@ def _begin(reservation: SessionReservation) -> http.Response | None:
 
 
 def _run(reservation: SessionReservation, handler: Callable[[], Any]) -> Any:
-    """Calls the view. Rolls back after an interruption or a known error, and leaves other exceptions to Flask."""
-    reservation.raised, request.environ[_RUNNING] = False, True
+    """Calls the view. Responds to the package's 409 or 5xx, and leaves other exceptions to Flask."""
+    reservation.raised, reservation.passed_on, request.environ[_RUNNING] = False, None, True
     try:
         return handler()
     except BaseException as error:
         reservation.note_exception()
         if not isinstance(error, Exception):
             _discard()
-        elif problem := http.problem(reservation.guard.failure or error):
-            if response := reservation.reject(error, problem):
-                _discard()
-                _abort_with(response)
+        elif not reservation.pass_on(error) and (problem := http.problem(reservation.guard.failure or error)):
+            reservation.reject()
+            _discard()
+            _abort_with(problem)
         raise
     finally:
         del request.environ[_RUNNING]
@@ -137,6 +137,8 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
     if request.environ.get(_RESERVATION) is not reservation:
         return response
     try:
+        if problem := reservation.problem_in_place_of(response.status_code):
+            response = _flask_response(problem)
         if reservation.is_open:
             reservation.finish(_buffer_response(reservation.route, response))
         else:
@@ -144,7 +146,7 @@ def _finish(reservation: SessionReservation, response: Any) -> Any:
     except Exception as error:
         if not (problem := http.problem(error)):
             # Flask calls this function again with the response of its handler for all errors, which can be a success.
-            reservation.raised = True
+            reservation.note_raised(error)
             _close()
             raise
         _discard()
@@ -193,30 +195,44 @@ def _wrap_exception_handling(app: Flask) -> None:
     handle = app.handle_user_exception
 
     def handle_user_exception(error: Exception) -> Any:
-        if reservation := open_reservation():
-            status = None
-            if isinstance(error, HTTPException):
-                status = getattr(error.response, "status_code", error.code)
+        if not (reservation := request.environ.get(_RESERVATION)):
+            return handle(error)
+        if reservation.is_open:
             reservation.note_exception()
-            reservation.fail(error, status)
-            if not reservation.is_open:
-                _close()
+        reservation.fail(error, _status_of(error))
+        if not reservation.is_open:
+            _close()
         try:
             return handle(error)
         except Exception as unhandled:
-            reservation = request.environ.get(_RESERVATION)  # An error handler's write may have closed it.
-            if problem := reservation and reservation.unhandled_problem(unhandled):
-                return _flask_response(problem)
-            raise
+            if unhandled is not reservation.passed_on:
+                raise
+            reservation.discard_unfinished_work()
+            return _response_for_500(app, unhandled)
 
     app.handle_user_exception = handle_user_exception  # type: ignore[assignment,method-assign]
 
 
+def _status_of(error: Exception) -> int | None:
+    return getattr(error.response, "status_code", error.code) if isinstance(error, HTTPException) else None
+
+
+def _response_for_500(app: Flask, error: Exception) -> Any:
+    """Calls the error handler that Flask would call for an unhandled exception, but does not report a crash."""
+    crash = InternalServerError(original_exception=error)
+    try:
+        return app.handle_http_exception(crash)
+    except Exception as unhandled:
+        if unhandled is not error and unhandled is not crash:
+            raise
+        return crash
+
+
 @got_request_exception.connect
-def _unhandled_exception(_app: object, **_: object) -> None:
+def _unhandled_exception(_app: object, exception: Exception, **_: object) -> None:
     """Rolls back after an unhandled exception. Flask skips after_this_request when it propagates one."""
-    if reservation := open_reservation():
-        reservation.raised = True
+    if reservation := request.environ.get(_RESERVATION) if has_request_context() else None:
+        reservation.note_raised(exception)
         _close()
 
 
