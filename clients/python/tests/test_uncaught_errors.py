@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 
+import anyio
 import django_support
 import fastapi
 import flask
@@ -12,6 +13,7 @@ from comparison import add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
+from django.http import HttpResponse
 from django.test import Client, RequestFactory
 from fastapi.middleware.cors import CORSMiddleware
 from fastapi.testclient import TestClient
@@ -35,11 +37,15 @@ def raise_insufficient_balance(_):
     raise pg_idempotency.InsufficientBalanceError("insufficient balance")
 
 
+def send_bad_value(writer):
+    writer.commit("SELECT CAST('x' AS integer)")
+
+
 problems = pytest.mark.parametrize(
     ("fail", "expected"),
     [
         (raise_insufficient_balance, (403, "insufficient_balance")),
-        (lambda writer: writer.commit("SELECT CAST('x' AS integer)"), (400, "invalid_argument")),
+        (send_bad_value, (400, "invalid_argument")),
     ],
     ids=["raised", "rejected value"],
 )
@@ -210,9 +216,8 @@ def failing(fail, written):
 histories = pytest.mark.parametrize("written", ["", "a"], ids=["no write", "a write"])
 
 
-@problems
-@pytest.mark.parametrize("status", [402, 503])
-def test_error_handler_decides_without_a_write(adapter, database, fail, expected, status):
+@pytest.mark.parametrize(("fail", "status"), [(raise_insufficient_balance, 503), (send_bad_value, 402)])
+def test_error_handler_decides_without_a_write(adapter, database, fail, status):
     compare(database, adapter(fail, lambda _: status), status, "", stored=False)
 
 
@@ -305,6 +310,21 @@ def test_outer_block_rolls_back_in_django(database):
     assert rows(database) == []
 
 
+def test_decorator_can_write_after_its_block_has_rolled_back_with_atomic_requests(database, monkeypatch):
+    monkeypatch.setitem(connections["default"].settings_dict, "ATOMIC_REQUESTS", True)
+    view = transaction.atomic(django_view(failing(raise_insufficient_balance, "a"), None))
+
+    def auditing(request):
+        try:
+            return view(request)
+        except pg_idempotency.InsufficientBalanceError:
+            django_support.add("audit")
+            return HttpResponse(status=402)
+
+    assert django_support.sender(auditing)(new_key()).status_code == 402
+    assert rows(database) == ["audit"]
+
+
 def test_view_that_is_called_directly_responds_without_a_write(database):
     view = django_view(raise_insufficient_balance, None)
     assert view(RequestFactory().post("/", headers=new_key())).status_code == 403
@@ -328,33 +348,52 @@ frameworks = pytest.mark.parametrize("framework", ["flask", "fastapi"])
 
 @frameworks
 @histories
-def test_handler_for_500_decides(database, framework, written):
-    statuses = {pg_idempotency.InsufficientBalanceError: 402}
-    app = with_handler_for_500(framework, written, lambda error: statuses[type(error)])
-    compare(database, send_to(app), 402, written, stored=bool(written))
+def test_handler_for_500_runs_after_the_transaction(database, framework, written):
+    seen = []
+
+    def look(error):
+        seen.append((type(error), rows(database), engine.pool.checkedout()))
+        return 402
+
+    send, key = send_to(with_handler_for_500(framework, written, look)), new_key()
+    assert reason(send(key)) == POOR
+    assert seen == [(pg_idempotency.InsufficientBalanceError, list(written), 0)]
 
 
 @frameworks
-@histories
-def test_handler_for_500_can_log_on_a_second_connection(database, framework, written):
-    def audit(_):
-        with Session(engine) as session, session.begin():
-            add(session, "audit")
-        return 500
-
-    assert reason(send_to(with_handler_for_500(framework, written, audit))(new_key())) == POOR
-    assert rows(database) == [*written, "audit"]
-
-
-@frameworks
-def test_handler_for_500_cannot_silently_fail_to_undo_a_write(database, framework):
+def test_handler_for_500_can_undo_a_write_on_a_second_connection(database, framework):
     def undo(_):
         with engine.begin() as connection:
-            connection.execute(text("DELETE FROM entry"))
+            connection.execute(text("UPDATE entry SET item = 'undone'"))
         return 500
 
-    assert reason(send_to(with_handler_for_500(framework, "a", undo))(new_key())) == CONFIGURATION
+    assert reason(send_to(with_handler_for_500(framework, "a", undo))(new_key())) == POOR
+    assert rows(database) == ["undone"]
+
+
+def test_handler_for_500_can_undo_a_write_in_the_session_of_flask(database):
+    app = with_handler_for_500("flask", "a", lambda _: Writer(None, app.session()).commit("DELETE FROM entry") or 500)
+    assert reason(send_to(app)(new_key())) == POOR
     assert rows(database) == []
+
+
+@frameworks
+def test_crash_of_the_handler_for_500_is_logged(database, framework, caplog):
+    assert reason(send_to(with_handler_for_500(framework, "a", lambda _: 1 / 0))(new_key())) == POOR
+    assert "ZeroDivisionError" in caplog.text
+
+
+@histories
+def test_dependency_with_a_task_group(database, written):
+    async def in_task_group():
+        async with anyio.create_task_group():
+            yield "ada"
+
+    def endpoint(session: S):
+        failing(raise_insufficient_balance, written)(Writer(None, session))
+
+    assert reason(send_to(application(endpoint, closing, in_task_group))(new_key())) == POOR
+    assert rows(database) == list(written)
 
 
 @frameworks

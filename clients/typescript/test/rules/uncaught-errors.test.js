@@ -1,9 +1,13 @@
 // An uncaught error for which the package has a 4xx reaches the error handlers. That 4xx replaces only a 500.
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { describe, test } from 'node:test';
 import express from 'express';
-import { InsufficientBalanceError, once } from 'pg-idempotency';
+import { Hono } from 'hono';
+import { InsufficientBalanceError, once, transactionOf } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/express';
+import { idempotency as honoIdempotency } from 'pg-idempotency/hono';
+import { insert, items } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { ignore, pool, route, wrapper } from './support.js';
 
@@ -109,6 +113,31 @@ for (const framework of FRAMEWORKS) {
 const outer = (framework) => (framework.startsWith('nestjs') ? undefined : 'yes');
 
 for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPool: wrapper })) {
+  /** Serves a handler that writes `written` and then calls `fail`, with an `app.onError` that throws again. */
+  async function inRethrowingHono(written, fail) {
+    const customer = randomUUID();
+    const app = new Hono().onError((error) => Promise.reject(error));
+    app.post('/', honoIdempotency({ pool: db, mode: 'transaction', scope: () => customer })(), async (c) => {
+      for (const item of written) await (db === pool ? transactionOf(c) : db).query(insert(customer, item));
+      await fail();
+    });
+    const response = await app.request('/', { method: 'POST', headers: { 'idempotency-key': key } });
+    return [response.status, await items(customer)];
+  }
+
+  for (const written of [[], ['count']]) {
+    test(`Hono's onError can throw the error again after ${written.length} writes on ${name}`, async () => {
+      assert.deepEqual(await inRethrowingHono(written, overdraw), [403, db === pool ? [] : written]);
+    });
+
+    test(`Hono's onError can throw another kind of error again after ${written.length} writes on ${name}`, async () => {
+      await assert.rejects(
+        inRethrowingHono(written, () => Promise.reject(new RangeError('crash'))),
+        RangeError,
+      );
+    });
+  }
+
   test(`Express's default error handler is replaced on ${name}`, async (t) => {
     const idempotent = idempotency({ pool: db, mode: 'transaction', scope: () => name, log: ignore });
     const handler = (req, res, next) =>
@@ -122,6 +151,7 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
     const url = `http://127.0.0.1:${server.address().port}/`;
     const response = await fetch(url, { method: 'POST', headers: { 'idempotency-key': key } });
     assert.equal((await response.json()).error.code, 'idempotency_insufficient_balance');
+    assert.equal(response.statusText, 'Forbidden');
     assert.equal(response.headers.get('content-security-policy'), null);
   });
 }

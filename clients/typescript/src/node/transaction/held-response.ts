@@ -135,6 +135,8 @@ export class HeldResponse {
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     setHeaders(response, this.outerHeaders);
     response.statusCode = this.outerStatus;
+    // Express's default error handler sets the status text. Under HTTP/2, any access to it causes a warning.
+    if (response.req?.httpVersionMajor === 1) response.statusMessage = '';
     response.sendDate = true; // removeHeader('date') turns it off.
   }
 

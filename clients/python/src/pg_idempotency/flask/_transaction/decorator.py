@@ -207,8 +207,8 @@ def _wrap_exception_handling(app: Flask) -> None:
         except Exception as unhandled:
             if unhandled is not reservation.passed_on:
                 raise
-            reservation.discard_unfinished_work()
-            return _response_for_500(app, unhandled)
+            after_this_request(partial(_call_handler_for_500, reservation))  # It follows `_finish`.
+            return Response(status=500)
 
     app.handle_user_exception = handle_user_exception  # type: ignore[assignment,method-assign]
 
@@ -217,15 +217,11 @@ def _status_of(error: Exception) -> int | None:
     return getattr(error.response, "status_code", error.code) if isinstance(error, HTTPException) else None
 
 
-def _response_for_500(app: Flask, error: Exception) -> Any:
+def _call_handler_for_500(reservation: SessionReservation, response: Any) -> Any:
     """Calls the error handler that Flask would call for an unhandled exception, but does not report a crash."""
-    crash = InternalServerError(original_exception=error)
-    try:
-        return app.handle_http_exception(crash)
-    except Exception as unhandled:
-        if unhandled is not error and unhandled is not crash:
-            raise
-        return crash
+    with reservation.calling_handler_for_500():
+        current_app.handle_http_exception(InternalServerError(original_exception=reservation.passed_on))
+    return response
 
 
 @got_request_exception.connect
