@@ -310,11 +310,14 @@ def test_outer_block_rolls_back_in_django(database):
     assert rows(database) == []
 
 
-def test_decorator_can_write_after_its_block_has_rolled_back_with_atomic_requests(database, monkeypatch):
+@pytest.mark.parametrize("earlier", [[], ["access"]])
+def test_decorator_can_write_after_its_block_has_rolled_back_with_atomic_requests(database, monkeypatch, earlier):
     monkeypatch.setitem(connections["default"].settings_dict, "ATOMIC_REQUESTS", True)
     view = transaction.atomic(django_view(failing(raise_insufficient_balance, "a"), None))
 
     def auditing(request):
+        for item in earlier:
+            django_support.add(item)
         try:
             return view(request)
         except pg_idempotency.InsufficientBalanceError:
@@ -322,7 +325,7 @@ def test_decorator_can_write_after_its_block_has_rolled_back_with_atomic_request
             return HttpResponse(status=402)
 
     assert django_support.sender(auditing)(new_key()).status_code == 402
-    assert rows(database) == ["audit"]
+    assert rows(database) == [*earlier, "audit"]
 
 
 def test_view_that_is_called_directly_responds_without_a_write(database):
@@ -375,6 +378,14 @@ def test_handler_for_500_can_undo_a_write_in_the_session_of_flask(database):
     app = with_handler_for_500("flask", "a", lambda _: Writer(None, app.session()).commit("DELETE FROM entry") or 500)
     assert reason(send_to(app)(new_key())) == POOR
     assert rows(database) == []
+
+
+@frameworks
+def test_handler_for_500_is_not_asked_to_undo_a_write_that_has_rolled_back(database, framework):
+    seen = []
+    app = with_handler_for_500(framework, "a", seen.append, rollback_client_errors=True)
+    assert reason(send_to(app)(new_key())) == POOR
+    assert (rows(database), seen) == ([], [])
 
 
 @frameworks

@@ -119,7 +119,7 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
     const app = new Hono().onError((error) => Promise.reject(error));
     app.post('/', honoIdempotency({ pool: db, mode: 'transaction', scope: () => customer })(), async (c) => {
       for (const item of written) await (db === pool ? transactionOf(c) : db).query(insert(customer, item));
-      await fail();
+      await fail(c);
     });
     const response = await app.request('/', { method: 'POST', headers: { 'idempotency-key': key } });
     return [response.status, await items(customer)];
@@ -128,6 +128,11 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
   for (const written of [[], ['count']]) {
     test(`Hono's onError can throw the error again after ${written.length} writes on ${name}`, async () => {
       assert.deepEqual(await inRethrowingHono(written, overdraw), [403, db === pool ? [] : written]);
+    });
+
+    test(`an earlier c.res is not taken for the response of onError after ${written.length} writes on ${name}`, async () => {
+      const [status] = await inRethrowingHono(written, (c) => ((c.res = c.json({}, 201)), overdraw()));
+      assert.equal(status, 403);
     });
 
     test(`Hono's onError can throw another kind of error again after ${written.length} writes on ${name}`, async () => {
@@ -155,3 +160,12 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
     assert.equal(response.headers.get('content-security-policy'), null);
   });
 }
+
+test("a handler's own status text is sent", async () => {
+  async function handler({ res, write }) {
+    await write('a');
+    Object.assign(res, { statusMessage: 'Mine' }).status(201).end();
+  }
+  const { send } = await route('express', handler);
+  assert.equal((await send({ key })).message, 'Mine');
+});

@@ -34,6 +34,8 @@ export class HeldResponse {
 
   readonly outerHeaders: HeaderMap;
   private readonly outerStatus: number;
+  /** Undefined under HTTP/2, where any access to it causes a warning. */
+  private readonly outerStatusMessage?: string;
   private outerListeners: unknown[] = [];
   /** The response's own methods. Set only while the response is being buffered. */
   private original?: Methods;
@@ -51,6 +53,7 @@ export class HeldResponse {
       if (Array.isArray(value)) this.outerHeaders[name] = [...value];
     }
     this.outerStatus = response.statusCode;
+    if (response.req?.httpVersionMajor === 1) this.outerStatusMessage = response.statusMessage ?? '';
   }
 
   /** Starts buffering, and reports the complete response to `run`. */
@@ -135,8 +138,6 @@ export class HeldResponse {
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     setHeaders(response, this.outerHeaders);
     response.statusCode = this.outerStatus;
-    // Express's default error handler sets the status text. Under HTTP/2, any access to it causes a warning.
-    if (response.req?.httpVersionMajor === 1) response.statusMessage = '';
     response.sendDate = true; // removeHeader('date') turns it off.
   }
 
@@ -148,6 +149,7 @@ export class HeldResponse {
     this.reset();
     if (hasBegun(response)) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
+    else if (this.outerStatusMessage !== undefined) response.statusMessage = this.outerStatusMessage;
     for (const [name, value] of toGroups(headers)) if (!isStreamHeader(name)) response.setHeader(name, value);
     // A response to HEAD may omit its body, whose length is then not 0.
     if (hasLength(status) && (body.length > 0 || response.req.method !== 'HEAD'))

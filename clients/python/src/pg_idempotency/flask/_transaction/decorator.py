@@ -219,8 +219,9 @@ def _status_of(error: Exception) -> int | None:
 
 def _call_handler_for_500(reservation: SessionReservation, response: Any) -> Any:
     """Calls the error handler that Flask would call for an unhandled exception, but does not report a crash."""
-    with reservation.calling_handler_for_500():
-        current_app.handle_http_exception(InternalServerError(original_exception=reservation.passed_on))
+    if not reservation.has_undone_commits():
+        with reservation.calling_handler_for_500():
+            current_app.handle_http_exception(InternalServerError(original_exception=reservation.passed_on))
     return response
 
 
