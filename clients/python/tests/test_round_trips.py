@@ -201,10 +201,9 @@ def test_each_transaction_of_the_session_ends_as_without_a_key(database, wire, a
             add(session, "aborted")
         session.commit()
 
-    aborted_status = 500 if app == "fastapi_asyncpg" else 201  # asyncpg does not show that a transaction is aborted.
-    for each, status in (handler, 201), (read_only_first, 201), (aborted_first, aborted_status):
+    for each in handler, read_only_first, aborted_first:
         with APPS[app](wire, handler=each) as send:
-            assert send(new_key()).status_code == status
+            assert send(new_key()).status_code == 201
     assert rows(database) == ["first", "kept", "second"]
 
 
