@@ -5,11 +5,12 @@ from contextlib import closing, suppress
 from functools import partial
 from threading import Barrier
 
+import pg_idempotency
 import psycopg
 import pytest
 from adapter_support import only
 from callback_places import Delivery
-from comparison import new_key, rows
+from comparison import new_key, reason, rows
 from django.db import connections, transaction
 from rules_support import until
 from test_contention import BLOCKED
@@ -57,6 +58,40 @@ def test_every_committed_increment_is_counted(adapter, database, audits):
     retries = [send(key) for key, status in zip(keys, statuses, strict=True) if status == 403]
     assert all("idempotent-replayed" in retry.headers for retry in retries)
     assert "count xxxxxx" in rows(database) and len(rows(database)) == 1 + 3 * audits
+
+
+@pytest.mark.parametrize("error_status", [None, 402, 500])
+def test_uncaught_error_keeps_each_committed_increment(adapter, database, error_status):
+    def overdraw(writer):
+        writer.commit(COUNT)
+        raise pg_idempotency.InsufficientBalanceError("insufficient balance")
+
+    def audit(writer):
+        writer.commit("INSERT INTO entry (item) VALUES ('audit ' || gen_random_uuid())")
+        return error_status
+
+    def post(headers):
+        try:
+            return send(headers)
+        finally:
+            connections.close_all()
+
+    def statuses_and_rows(requests):
+        database.execute("DELETE FROM entry; INSERT INTO entry (item) VALUES ('count ')")
+        return [response.status_code for response in compete(database, post, requests)], items()
+
+    def items():
+        return ["audit" if row.startswith("audit") else row for row in rows(database)]
+
+    send, keys = adapter(overdraw, error_status and audit), [new_key(), new_key()]
+    expected = ["audit", "audit", "count xx"] if error_status else ["count xx"]
+    status = 402 if error_status == 402 else 403  # The package's 4xx replaces only a 500.
+    assert statuses_and_rows([{}, {}]) == ([error_status or 500] * 2, expected)
+    assert statuses_and_rows(keys) == ([status] * 2, expected)
+    for retry in map(send, keys):
+        assert (retry.status_code, retry.headers["Idempotent-Replayed"]) == (status, "true")
+        assert status == 402 or reason(retry) == (403, "insufficient_balance")
+    assert items() == expected
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,13 @@
 // Until its COMMIT, a request waits for no connection that a request blocked on its locks can hold, or it is reported.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { afterCommit, attempt, consume, once, transactionalPool } from 'pg-idempotency';
+import { afterCommit, attempt, consume, InsufficientBalanceError, once, transactionalPool } from 'pg-idempotency';
 import { mergeMap } from 'rxjs';
 import { httpError, inTransaction } from '../comparison/queries.js';
 import { count, insert, newPool, select, until } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { collectWarnings } from '../support/warnings.js';
-import { gate, NAMES_ATTEMPT, pool, route, wrapper } from './support.js';
+import { gate, NAMES_ATTEMPT, pool, route, untilReleased, wrapper } from './support.js';
 
 const key = 'k';
 const BLOCKED =
@@ -76,6 +76,38 @@ for (const framework of FRAMEWORKS) {
       assert.equal(await select('SELECT balance FROM wallets WHERE customer = $1', customer), 8);
       assert.deepEqual([(await rows()).length, logged], [framework === 'fetch' ? 0 : 4, []]);
     });
+
+    // The Fetch API's error handlers are outside the adapter's view.
+    for (const mappedStatus of framework === 'fetch' ? [undefined] : [undefined, 402, 500]) {
+      const errorHandler = mappedStatus ? `that writes and sends ${mappedStatus}` : 'that does not write';
+      test(`requests update one row and then overdraw, with an error handler ${errorHandler}`, async () => {
+        const small = newPool({ max: 2 }); // An error handler can get no further connection.
+        const shared = transactionalPool(small);
+        async function overdraw({ customer }) {
+          await shared.query('UPDATE wallets SET balance = balance + 1 WHERE customer = $1', [customer]);
+          throw Object.assign(new InsufficientBalanceError('insufficient balance'), { mappedStatus });
+        }
+        async function compete(keys) {
+          const onError = mappedStatus && (() => shared.query(insert(customer, 'audit')));
+          const { send, customer, rows } = await route(framework, overdraw, { pool: shared }, { onError });
+          await pool.query('INSERT INTO wallets VALUES ($1, 0)', [customer]);
+          let sending;
+          await inTransaction(pool, async (blocker) => {
+            await blocker.query('SELECT FROM wallets WHERE customer = $1 FOR UPDATE', [customer]);
+            sending = Promise.all(keys.map((key) => send({ key })));
+            await until(async () => (await select(BLOCKED)) === 2);
+          });
+          const statuses = (await sending).map(({ status }) => status);
+          for (const key of keys.filter(Boolean)) assert.ok((await send({ key })).replayed);
+          await untilReleased();
+          assert.equal(small.idleCount, small.totalCount);
+          return [statuses, await select('SELECT balance FROM wallets WHERE customer = $1', customer), await rows()];
+        }
+        const expected = (status) => [[status, status], 2, mappedStatus ? ['audit', 'audit'] : []];
+        assert.deepEqual(await compete([undefined, undefined]), expected(mappedStatus ?? 500));
+        assert.deepEqual(await compete(['k1', 'k2']), expected(mappedStatus === 402 ? 402 : 403));
+      });
+    }
 
     test('a read on the pool is reported', () =>
       assertReported(framework, (context) => read().then(() => create(context))));
