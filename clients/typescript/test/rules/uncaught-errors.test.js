@@ -7,7 +7,7 @@ import { Hono } from 'hono';
 import { InsufficientBalanceError, once, transactionOf } from 'pg-idempotency';
 import { idempotency } from 'pg-idempotency/express';
 import { idempotency as honoIdempotency } from 'pg-idempotency/hono';
-import { insert, items } from '../support/database.js';
+import { insert, items, until } from '../support/database.js';
 import { FRAMEWORKS } from '../support/servers.js';
 import { ignore, pool, route, wrapper } from './support.js';
 
@@ -114,10 +114,10 @@ const outer = (framework) => (framework.startsWith('nestjs') ? undefined : 'yes'
 
 for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPool: wrapper })) {
   /** Serves a handler that writes `written` and then calls `fail`, with an `app.onError` that throws again. */
-  async function inRethrowingHono(written, fail) {
+  async function inRethrowingHono(written, fail, { outer = (c, next) => next(), onOutcome } = {}) {
     const customer = randomUUID();
-    const app = new Hono().onError((error) => Promise.reject(error));
-    app.post('/', honoIdempotency({ pool: db, mode: 'transaction', scope: () => customer })(), async (c) => {
+    const app = new Hono().onError((error) => Promise.reject(error)).use(outer);
+    app.post('/', honoIdempotency({ pool: db, mode: 'transaction', scope: () => customer, onOutcome })(), async (c) => {
       for (const item of written) await (db === pool ? transactionOf(c) : db).query(insert(customer, item));
       await fail(c);
     });
@@ -141,7 +141,21 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
         RangeError,
       );
     });
+
+    test(`outer middleware can respond to what onError throws after ${written.length} writes on ${name}`, async () => {
+      const outer = (c, next) => next().then(ignore, () => c.json({}, 503));
+      const crash = () => Promise.reject(new RangeError('crash'));
+      assert.deepEqual(await inRethrowingHono(written, crash, { outer }), [503, []]);
+    });
   }
+
+  test(`an earlier c.res does not decide the outcome of a crash on ${name}`, async () => {
+    const outcomes = [];
+    const crash = (c) => ((c.res = c.json({}, 201)), Promise.reject(new RangeError('crash')));
+    await assert.rejects(inRethrowingHono([], crash, { onOutcome: ({ outcome }) => outcomes.push(outcome) }));
+    await until(() => outcomes.length > 0);
+    assert.deepEqual(outcomes, ['failed']);
+  });
 
   test(`Express's default error handler is replaced on ${name}`, async (t) => {
     const idempotent = idempotency({ pool: db, mode: 'transaction', scope: () => name, log: ignore });
@@ -161,11 +175,14 @@ for (const [name, db] of Object.entries({ 'a plain pool': pool, transactionalPoo
   });
 }
 
-test("a handler's own status text is sent", async () => {
-  async function handler({ res, write }) {
-    await write('a');
-    Object.assign(res, { statusMessage: 'Mine' }).status(201).end();
+test("a handler's own status text is sent only with its response", async () => {
+  async function statusText(item) {
+    const { send } = await route('express', async ({ res, write }) => {
+      await write(item);
+      Object.assign(res, { statusMessage: 'Mine' }).status(201).end();
+    });
+    return (await send({ key })).message;
   }
-  const { send } = await route('express', handler);
-  assert.equal((await send({ key })).message, 'Mine');
+  assert.equal(await statusText('a'), 'Mine');
+  assert.equal(await statusText('commit fails'), 'Internal Server Error');
 });

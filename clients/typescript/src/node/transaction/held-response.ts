@@ -110,6 +110,7 @@ export class HeldResponse {
         if (callback) response.once('finish', callback);
         if (!this.ended && append(args)) {
           const body = chunks.length === 1 ? chunks[0] : Buffer.concat(chunks);
+          if (this.outerStatusMessage !== undefined) statusMessage ??= response.statusMessage;
           const whole = { status: checkStatus(response.statusCode), statusMessage, headers: this.newHeaders(), body };
           const removed = Object.keys(this.outerHeaders).filter((name) => !response.hasHeader(name));
           this.captured = { response: whole, removed };
@@ -138,6 +139,7 @@ export class HeldResponse {
     for (const name of response.getHeaderNames()) response.removeHeader(name);
     setHeaders(response, this.outerHeaders);
     response.statusCode = this.outerStatus;
+    if (this.outerStatusMessage !== undefined) response.statusMessage = this.outerStatusMessage;
     response.sendDate = true; // removeHeader('date') turns it off.
   }
 
@@ -149,7 +151,6 @@ export class HeldResponse {
     this.reset();
     if (hasBegun(response)) return; // Other middleware has responded, for example after a timeout.
     if (whole === this.captured?.response) for (const name of this.captured.removed) response.removeHeader(name);
-    else if (this.outerStatusMessage !== undefined) response.statusMessage = this.outerStatusMessage;
     for (const [name, value] of toGroups(headers)) if (!isStreamHeader(name)) response.setHeader(name, value);
     // A response to HEAD may omit its body, whose length is then not 0.
     if (hasLength(status) && (body.length > 0 || response.req.method !== 'HEAD'))
