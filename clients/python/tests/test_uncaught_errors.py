@@ -9,7 +9,7 @@ import flask
 import pg_idempotency
 import pytest
 from adapter_support import DJANGO, Writer, django_view, only
-from comparison import add, compare, engine, events, new_key, reason, rows
+from comparison import Entry, add, compare, engine, events, new_key, reason, rows
 from django.conf import settings
 from django.core.exceptions import PermissionDenied
 from django.db import connections, transaction
@@ -337,6 +337,10 @@ def with_handler_for_500(framework, written, on_error, **options):
     def handler(session):
         failing(raise_insufficient_balance, written)(Writer(None, session))
 
+    return with_error_handler(framework, handler, on_error, **options)
+
+
+def with_error_handler(framework, handler, on_error, **options):
     if framework == "flask":
         app = flask_app(handler, **options)
         app.register_error_handler(500, lambda error: flask.Response(status=on_error(error.original_exception)))
@@ -386,6 +390,35 @@ def test_handler_for_500_is_not_asked_to_undo_a_write_that_has_rolled_back(datab
     app = with_handler_for_500(framework, "a", seen.append, rollback_client_errors=True)
     assert reason(send_to(app)(new_key())) == POOR
     assert (rows(database), seen) == ([], [])
+
+
+def test_handler_for_500_is_not_asked_to_undo_a_write_that_is_about_to_roll_back(database):
+    """The response waits for Flask's teardown, which may commit the audit row."""
+
+    def audit(error):
+        app.session.add(Entry(item="audit"))
+        raise error
+
+    seen = []
+    app = with_handler_for_500("flask", "a", seen.append, rollback_client_errors=True)
+    app.register_error_handler(pg_idempotency.InsufficientBalanceError, audit)
+    assert reason(send_to(app)(new_key())) == POOR
+    assert (rows(database), seen) == ([], [])
+
+
+@frameworks
+def test_handler_for_500_is_called_after_a_commit_without_writes(database, framework):
+    def handler(session):
+        session.execute(text("SELECT price()"))
+        session.commit()
+        add(session)
+        raise_insufficient_balance(session)
+
+    database.execute("CREATE OR REPLACE FUNCTION price() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END'")
+    seen = []
+    app = with_error_handler(framework, handler, lambda error: seen.append(error) or 500)
+    assert reason(send_to(app)(new_key())) == POOR
+    assert (rows(database), len(seen)) == ([], 1)
 
 
 @frameworks
