@@ -24,10 +24,12 @@ git push --quiet --force "file://$origin" "$commit:refs/heads/main"
 [ -e "$SOURCE/.git" ] || git clone --quiet "file://$origin" "$SOURCE"
 git -C "$SOURCE" fetch --quiet origin main
 git -C "$SOURCE" reset --quiet --hard FETCH_HEAD
-# Generating the bindings takes minutes too.
+# So do generating the bindings and optimizing the crates that do that. Cargo reads the parent folder's configuration.
+rm -rf "$TARGET/package/.cargo"
 if [ "${LONG:-}" != 1 ]; then
-    mkdir -p "$SOURCE/target/pgrx"
+    mkdir -p "$SOURCE/target/pgrx" "$TARGET/package/.cargo"
     cp -aln "$TARGET/pgrx/bindings-$MAJOR-"* "$SOURCE/target/pgrx"
+    printf 'profile.release.package.%s.opt-level = 0\n' pgrx-c-macros proc-macro2 >"$TARGET/package/.cargo/config.toml"
 fi
 make -C "$SOURCE" PG_CONFIG="$PG_CONFIG"
 declare -p SOURCE PG_CONFIG OTHER_BUILD "${!GIT_CONFIG_@}" "${!CARGO_PROFILE_@}"
