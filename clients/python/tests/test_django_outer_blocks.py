@@ -1,14 +1,23 @@
 """Code around the decorator rolls back the view, and then goes on. It keeps the same work as without a key."""
 
+import os
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from functools import partial
 
 import pytest
 from adapter_support import django_view
 from comparison import events, new_key, reason, rows
-from django.db import connections, transaction
+from django.db import connection, connections, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
+from django.test import RequestFactory
 from django_support import add, sender
+from pg_idempotency.django import idempotent
+from rest_framework.decorators import api_view
+from rest_framework.response import Response
 from rules_support import in_transaction
 
 
@@ -87,11 +96,14 @@ def result(database, view, headers):
     return status, rows(database), sorted(events)
 
 
+BLOCK = atomic()
 DECORATORS = {
     "block": (atomic, []),
     "write before the view": (lambda view: atomic(after("undone", view)), []),
     "write after the view": (lambda view: atomic(auditing("undone", view)), []),
     "write between two blocks": (lambda view: atomic(after("outer", auditing("undone", atomic(view)))), []),
+    "one block entered twice": (lambda view: BLOCK(after("outer", BLOCK(view))), []),
+    "hook before the view": (lambda view: atomic(lambda request: hook("undone") or view(request)), []),
     "write between two runs": (lambda view: retrying(atomic(view), atomic(view)), ["between"]),
 }
 ERROR_HANDLERS = {
@@ -111,6 +123,79 @@ def test_only_the_failed_block_rolls_back(database, atomic_requests, decorator, 
     assert [result(database, view, headers) for headers in ({}, new_key())] == [expected, expected]
 
 
+def test_block_of_the_first_request_rolls_back(database):
+    view = atomic(after("undone", django_view(write_and_fail, None)))
+    assert result(database, responding(view, lambda: add("audit")), new_key()) == (402, ["access", "audit"], [])
+
+
+def test_first_request_of_a_process(database):
+    """An earlier request may have patched Django."""
+    command = [sys.executable, "-m", "pytest", f"{__file__}::test_block_of_the_first_request_rolls_back"]
+    subprocess.run(command, env=os.environ | {"PYTEST_ADDOPTS": ""}, check=True)
+
+
+def test_block_that_began_before_the_patch_commits_nothing(database):
+    class Unpatched(transaction.Atomic):
+        def __exit__(self, *error):
+            transaction.Atomic.__exit__.__wrapped__(self, *error)
+
+    view = after("undone", django_view(write_and_fail, None))
+    assert result(database, Unpatched(None, True, False)(view), new_key()) == (500, [], [])
+
+
+def test_redirect_keeps_a_hook(database, atomic_requests):
+    failing = django_view(lambda _: {}["missing"], None)
+    in_block = atomic(lambda request: hook("undone") or hook("undone") or failing(request))
+
+    def view(request):
+        with suppress(LookupError):
+            return in_block(request)
+        return hook("mail") or HttpResponse(status=303)
+
+    assert result(database, view, new_key()) == (303, [], ["mail"])
+
+
+def test_redirect_after_a_lost_connection(database):
+    def disconnect(writer):
+        writer.add("view")
+        database.execute("SELECT pg_terminate_backend(%s, 30000)", [connection.connection.info.backend_pid])
+        raise LookupError
+
+    view = responding(atomic(django_view(disconnect, None)), lambda: None, 303)
+    try:
+        assert result(database, view, new_key()) == (303, ["access"], [])
+    finally:
+        connection.close()
+
+
+def test_dry_run_leaves_the_key_free(database, atomic_requests):
+    @idempotent(scope=lambda _: "ada", mode="transaction")
+    def create(_):
+        return add("view") and Response(status=201)
+
+    @api_view(["POST"])
+    @atomic
+    def view(request):
+        response = create(request)
+        transaction.set_rollback("Dry-Run" in request.headers)
+        return response
+
+    key = new_key()
+    assert result(database, view, key | {"Dry-Run": "1"}) == (201, [], [])
+    assert result(database, view, key) == (201, ["view"], [])
+
+
+def test_view_can_end_its_block_through_another_object(database, atomic_requests):
+    def handler(_):
+        add("before")
+        atomic().__enter__()
+        add("undone")
+        atomic().__exit__(LookupError, LookupError(), None)
+        return add("after") and 201
+
+    assert result(database, django_view(handler, None), new_key()) == (201, ["after", "before"], [])
+
+
 @pytest.mark.parametrize("atomic_requests", [True], indirect=True)
 def test_rollback_to_a_savepoint_keeps_earlier_writes(database, atomic_requests):
     view = responding(in_savepoint(django_view(write_and_fail, None)), lambda: add("audit"))
@@ -126,6 +211,36 @@ def test_block_without_a_savepoint_fails_the_enclosing_block(database, atomic_re
 def test_crash_of_the_second_run_keeps_the_write_between_the_runs(database, atomic_requests):
     view = django_view(write_and_fail, None)
     view = responding(retrying(atomic(view), view), lambda: None, 500)
+    assert result(database, view, new_key()) == (500, ["access", "between"], ["between"])
+
+
+def test_second_run_that_finds_the_key_used_keeps_the_hook_between_the_runs(database, atomic_requests):
+    def use_key():
+        with closing(connection):
+            return django_view(lambda _: 201, None)(RequestFactory().post("/other", headers=key)).status_code
+
+    def after_other_request(request):
+        with ThreadPoolExecutor() as threads:
+            assert threads.submit(use_key).result() == 201
+        return view(request)
+
+    view, key = django_view(write_and_fail, None), new_key()
+    kept = [] if atomic_requests else ["between"]  # The package's rejections roll back ATOMIC_REQUESTS.
+    assert result(database, retrying(atomic(view), after_other_request), key) == (422, kept, kept)
+
+
+@pytest.mark.parametrize("atomic_requests", [True], indirect=True)
+def test_second_run_can_mark_the_request_for_rollback(database, atomic_requests):
+    handlers = [lambda _: transaction.set_rollback(True) or 400, write_and_fail]
+    view = django_view(lambda writer: handlers.pop()(writer), None)
+    assert result(database, retrying(atomic(view), view), new_key()) == (400, [], [])
+
+
+@pytest.mark.parametrize("first", [atomic, lambda view: view], ids=["in a block", "bare"])
+def test_crash_of_the_second_run_drops_its_hook(database, atomic_requests, first):
+    handlers = [lambda writer: writer.add("second") or 500, write_and_fail]
+    view = django_view(lambda writer: handlers.pop()(writer), None)
+    view = responding(retrying(first(view), view), None)
     assert result(database, view, new_key()) == (500, ["access", "between"], ["between"])
 
 
