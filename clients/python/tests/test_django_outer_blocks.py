@@ -174,15 +174,30 @@ def test_dry_run_leaves_the_key_free(database, atomic_requests):
         return add("view") and Response(status=201)
 
     @api_view(["POST"])
-    @atomic
     def view(request):
-        response = create(request)
-        transaction.set_rollback("Dry-Run" in request.headers)
+        add("access")
+        with atomic():
+            response = create(request)
+            transaction.set_rollback("Dry-Run" in request.headers)
         return response
 
     key = new_key()
-    assert result(database, view, key | {"Dry-Run": "1"}) == (201, [], [])
-    assert result(database, view, key) == (201, ["view"], [])
+    assert result(database, view, key | {"Dry-Run": "1"}) == (201, ["access"], [])
+    assert result(database, view, key) == (201, ["access", "view"], [])
+
+
+def test_redirect_after_a_failed_block_leaves_the_key_free(database, atomic_requests):
+    handlers, key = [lambda writer: writer.add("view") or 201, write_and_fail], new_key()
+    view = responding(atomic(django_view(lambda writer: handlers.pop()(writer), None)), lambda: None, 303)
+    assert result(database, view, key) == (303, ["access"], [])
+    assert result(database, view, key) == (201, ["access", "view"], ["view"])
+
+
+def test_unprotected_block_accepts_keyword_arguments(database):
+    django_view(write_and_fail, None)
+    (block := atomic()).__enter__()
+    block.__exit__(exc_type=None, exc_value=None, traceback=None)
+    assert not connection.in_atomic_block
 
 
 def test_view_can_end_its_block_through_another_object(database, atomic_requests):
@@ -196,9 +211,14 @@ def test_view_can_end_its_block_through_another_object(database, atomic_requests
     assert result(database, django_view(handler, None), new_key()) == (201, ["after", "before"], [])
 
 
-@pytest.mark.parametrize("atomic_requests", [True], indirect=True)
-def test_rollback_to_a_savepoint_keeps_earlier_writes(database, atomic_requests):
-    view = responding(in_savepoint(django_view(write_and_fail, None)), lambda: add("audit"))
+@pytest.mark.parametrize(
+    "decorate",
+    [lambda view: view, atomic, lambda view: atomic(atomic(savepoint=False)(view))],
+    ids=["bare", "block", "two blocks"],
+)
+def test_rollback_to_a_savepoint_keeps_earlier_writes(database, atomic_requests, decorate):
+    view = responding(in_savepoint(decorate(django_view(write_and_fail, None))), lambda: add("audit"))
+    view = view if atomic_requests else atomic(view)
     assert [result(database, view, headers) for headers in ({}, new_key())] == [(402, ["access", "audit"], [])] * 2
 
 
