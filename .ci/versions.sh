@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # A commit on which those versions have passed. Advance it only after they pass again, as with 'PG=all .ci/run'.
-PASSED=792f0bdc
+PASSED=cd025dc6
 USED=(.cargo Cargo.lock Cargo.toml idempotency.control scripts sql src tests/{demo,harness,isolation,regress,tiers})
 
 if [ "${LONG:-}" != 1 ] && git diff --quiet "$PASSED" -- "${USED[@]}" 2>/dev/null &&
