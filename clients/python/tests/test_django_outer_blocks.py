@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 from adapter_support import django_view
-from comparison import events, new_key, reason, rows
+from comparison import events, new_key, reason, rows, run
 from django.db import connection, connections, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
@@ -89,11 +89,9 @@ def responding(view, on_error, status=402):
 
 
 def result(database, view, headers):
-    database.execute("DELETE FROM entry")
-    events.clear()
-    status = sender(view)(headers).status_code
+    ran = run(database, sender(view), headers)
     assert in_transaction(database) == 0
-    return status, rows(database), sorted(events)
+    return ran.status, ran.rows, ran.events
 
 
 BLOCK = atomic()
