@@ -24,7 +24,7 @@ git push --quiet --force "file://$origin" "$commit:refs/heads/main"
 [ -e "$SOURCE/.git" ] || git clone --quiet "file://$origin" "$SOURCE"
 git -C "$SOURCE" fetch --quiet origin main
 git -C "$SOURCE" reset --quiet --hard FETCH_HEAD
-# So do generating the bindings and optimizing the crates that do that. Cargo reads the parent folder's configuration.
+# Generating the bindings and optimizing their generator take minutes too. Cargo reads a parent folder's configuration.
 rm -rf "$TARGET/package/.cargo"
 if [ "${LONG:-}" != 1 ]; then
     mkdir -p "$SOURCE/target/pgrx" "$TARGET/package/.cargo"
