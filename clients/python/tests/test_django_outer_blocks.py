@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 from adapter_support import django_view
-from comparison import events, new_key, reason, rows, run
-from django.db import connection, connections, transaction
+from comparison import compare, events, new_key, reason, rows, run
+from django.db import IntegrityError, connection, connections, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
@@ -166,12 +166,14 @@ def test_redirect_after_a_lost_connection(database):
         connection.close()
 
 
-def test_dry_run_leaves_the_key_free(database, atomic_requests):
+@pytest.mark.parametrize("decorate", [lambda view: view, atomic], ids=["bare", "block"])
+def test_dry_run_leaves_the_key_free(database, atomic_requests, decorate):
     @idempotent(scope=lambda _: "ada", mode="transaction")
     def create(_):
         return add("view") and Response(status=201)
 
     @api_view(["POST"])
+    @decorate
     def view(request):
         add("access")
         with atomic():
@@ -230,6 +232,82 @@ def test_crash_of_the_second_run_keeps_the_write_between_the_runs(database, atom
     view = django_view(write_and_fail, None)
     view = responding(retrying(atomic(view), view), lambda: None, 500)
     assert result(database, view, new_key()) == (500, ["access", "between"], ["between"])
+
+
+@pytest.mark.parametrize("has_savepoint", [True, False])
+@pytest.mark.parametrize("ending", [500, LookupError])
+def test_second_run_in_a_block_undoes_only_itself(database, ending, has_savepoint):
+    handlers = [write_and_fail if ending is LookupError else lambda writer: writer.add("second") or 500, write_and_fail]
+    view = atomic(savepoint=has_savepoint)(django_view(lambda writer: handlers.pop()(writer), None))
+    view = responding(retrying(view, view), lambda: None, 500)
+    assert result(database, view, new_key()) == (500, ["access", "between"], ["between"])
+
+
+def add_twice():
+    add("audit")
+    with suppress(IntegrityError):
+        add("audit")
+
+
+def test_error_handler_can_catch_a_violation_after_the_block_has_failed(database):
+    view = responding(atomic(django_view(write_and_fail, None)), add_twice)
+    assert [result(database, view, headers) for headers in ({}, new_key())] == [(402, ["access", "audit"], [])] * 2
+
+
+def test_method_can_catch_a_violation_after_the_block_has_ended(database):
+    create = atomic(django_view(lambda writer: writer.add("view") or 201, None))
+    view = api_view(["POST"])(lambda request: (create(request), add_twice())[0])
+    compare(database, sender(view), 201, ["audit", "view"])
+
+
+@pytest.mark.parametrize(("status", "kept"), [(402, ["view"]), (500, [])])
+@pytest.mark.parametrize("serve", [lambda view: view, transaction.non_atomic_requests], ids=["plain", "non_atomic"])
+def test_block_that_catches_the_exception_keeps_its_own_writes(database, atomic_requests, serve, status, kept):
+    in_block = atomic(responding(django_view(write_and_fail, None), lambda: hook("mail"), status))
+    view = serve(lambda request: (in_block(request), add("audit"))[0])
+    assert result(database, view, new_key()) == (status, ["access", "audit", *kept], ["mail"])
+
+
+@pytest.mark.parametrize("serve", [lambda view: view, transaction.non_atomic_requests], ids=["plain", "non_atomic"])
+def test_block_stays_atomic_if_the_request_fails_after_it(database, atomic_requests, serve):
+    create = django_view(lambda writer: writer.add("view") or 201, None)
+    in_block = atomic(after("debit", lambda request: hook("receipt") or create(request)))
+
+    @api_view(["POST"])
+    def view(request):
+        add("access")
+        hook("visit")
+        in_block(request)
+        return HttpResponse(status=502)
+
+    assert result(database, serve(view), new_key()) == (502, ["access"], ["visit"])
+
+
+def test_failed_hook_does_not_hide_the_commit_of_the_block(database):
+    def create(writer):
+        transaction.on_commit(lambda: 1 / 0)
+        return writer.add("view") or 201
+
+    outcomes = []
+    view = api_view(["POST"])(atomic(django_view(create, None, on_outcome=lambda it: outcomes.append(it.outcome))))
+    assert result(database, view, new_key())[:2] == (500, ["view"])
+    assert outcomes == ["executed"]
+
+
+@pytest.mark.parametrize(("status", "rows", "hooks"), [(201, ["access", "view"], ["view"]), (500, [], [])])
+def test_method_can_release_an_earlier_savepoint(database, atomic_requests, status, rows, hooks):
+    create = django_view(lambda writer: writer.add("view") or status, None)
+
+    @api_view(["POST"])
+    @atomic
+    def view(request):
+        add("access")
+        savepoint = transaction.savepoint()
+        response = create(request)
+        transaction.savepoint_commit(savepoint)
+        return response
+
+    assert result(database, view, new_key()) == (status, rows, hooks)
 
 
 def test_second_run_that_finds_the_key_used_keeps_the_hook_between_the_runs(database, atomic_requests):

@@ -1,5 +1,7 @@
 """An error handler's write survives every response. The handler's stay with a 4xx, or if that needs them to."""
 
+from uuid import uuid4
+
 import django_support
 import fastapi
 import pg_idempotency
@@ -9,6 +11,8 @@ from comparison import Entry, add, alternating, compare, engine, events, new_key
 from django.conf import settings
 from django.db import connection, transaction
 from django.http import HttpResponse
+from ninja import NinjaAPI
+from pg_idempotency.django import idempotent
 from psycopg.types.json import Jsonb
 from rest_framework import exceptions
 from rest_framework.views import APIView
@@ -193,6 +197,65 @@ def test_audit_row_survives_in_a_block_around_a_rest_framework_view(database, er
     for headers, expected in ({}, ["a", "log"]), (new_key(), ["log"]):
         outcome = run(database, send, headers)
         assert (outcome.status, outcome.rows, outcome.events) == (500, expected, expected)
+
+
+@only(DJANGO)
+@pytest.mark.parametrize("handler", [forbidding, crashing])
+@pytest.mark.parametrize("audits", [False, True])
+def test_error_handlers_callback_survives_a_rollback(adapter, database, handler, audits):
+    send = adapter(handler, lambda writer: writer.notify("alert") or (auditing(502)(writer) if audits else 502))
+    assert (send(new_key()).status_code, events) == (502, ["alert", *["log"] * audits])
+
+
+def test_error_handlers_callback_is_no_lost_write(database):
+    """The decorator's callback precedes its write, which frees the key."""
+
+    def view(request):
+        try:
+            return django_view(forbidding_at_once, LookupError())(request)
+        except LookupError:
+            Writer(None).notify("alert")
+            return HttpResponse(status=auditing(402)(Writer(None)))
+
+    outcome = run(database, django_support.sender(view), new_key())
+    assert (outcome.status, outcome.rows, outcome.events) == (402, ["log"], ["alert", "log"])
+
+
+@only(DJANGO)
+def test_redirect_does_not_hide_a_lost_callback(adapter, database):
+    send = adapter(lambda writer: writer.notify("mail") or {}["missing"], auditing(303))
+    assert reason(send(new_key())) == CONFIGURATION
+    assert (rows(database), events) == ([], [])
+
+
+def failing_after_the_method(create, on_error):
+    class View(APIView):
+        def post(self, request):
+            return create(request)["missing"]
+
+        def get_exception_handler(self):
+            return on_error
+
+    return View.as_view()
+
+
+def failing_in_serialization(create, on_error):
+    api = NinjaAPI(urls_namespace=uuid4().hex, docs_url=None, openapi_url=None)
+    api.post("", response=int)(create)
+    api.add_exception_handler(Exception, on_error)
+    return api.urls[0][0].callback
+
+
+@pytest.mark.parametrize("serve", [failing_after_the_method, failing_in_serialization])
+@pytest.mark.parametrize("status", [409, 500])
+def test_audit_row_survives_an_exception_after_the_view(database, serve, status):
+    @idempotent(scope=lambda _: "ada", mode="transaction")
+    def create(request):
+        return Writer(None).add("a") or {}
+
+    send = django_support.sender(serve(create, lambda *_: HttpResponse(status=auditing(status)(Writer(None)))))
+    outcome, kept = run(database, send, new_key()), ["a", "log"] if status == 409 else ["log"]
+    assert (outcome.status, outcome.rows, outcome.events) == (status, kept, kept)
 
 
 def committing_then_forbidding(session):

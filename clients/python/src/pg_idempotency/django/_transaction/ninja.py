@@ -7,46 +7,44 @@ have no response to store, and would keep the writes if serialization failed.
 from collections.abc import Callable
 from functools import wraps
 from typing import Any
-from weakref import WeakSet
 
 from ..._http.route import Route
+from ..._support.patches import patch
 from .._openapi import describe
 from . import boundary
-from .reservation import Exchange
-from .statuses import CLIENT_ERRORS
+from .reservation import Exchange, Stage
 
 # An attribute of the request while an operation runs: the exchanges that it must finish.
 _EXCHANGES = "_idempotency_ninja"
-# The functions that operations call directly. If our wrapper is one of them, no decorator encloses it.
-_outermost: WeakSet[object] = WeakSet()
 
 
 def prepare(wrapper: Any, route: Route) -> None:
     """Adds the OpenAPI description and `_finishing` to a view, in case it is later registered as an operation."""
+    from ninja import NinjaAPI
     from ninja.decorators import decorate_view
-    from ninja.utils import contribute_operation_callback
 
     describe(wrapper, route)
     decorate_view(_finishing)(wrapper)
-    contribute_operation_callback(wrapper, lambda operation: _outermost.add(operation.view_func))
+    patch(NinjaAPI, "on_exception", _report_exception)
 
 
 def is_running(request: Any) -> bool:
     return hasattr(request, _EXCHANGES)
 
 
-def run(exchange: Exchange, handler: Callable[[], Any], wrapper: object) -> Any:
+def run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
     """Runs the view in the transaction, and registers the exchange for `_finishing` to end."""
     if exchange.runs == 0:
         getattr(exchange.request, _EXCHANGES).append(exchange)
-    try:
-        return exchange.run(handler)
-    except Exception as error:
-        # An outer decorator may catch the exception and call the view again. So the exception counts as final only if
-        # there is no such decorator, or if it stands for an HTTP status.
-        if wrapper in _outermost or isinstance(error, CLIENT_ERRORS) or hasattr(error, "status_code"):
-            exchange.handler_raised(error)
-        raise
+    return exchange.run(handler)
+
+
+def _report_exception(on_exception: Callable[..., Any], api: object, request: Any, exc: Exception) -> Any:
+    """Only here is an exception final, because an outer decorator may catch it, or serialization may raise it."""
+    for exchange in reversed(getattr(request, _EXCHANGES, ())):
+        if exchange.stage is Stage.BETWEEN_RUNS:
+            exchange.handler_raised(exc)
+    return on_exception(api, request, exc)
 
 
 def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
