@@ -6,6 +6,7 @@ have no response to store, and would keep the writes if serialization failed.
 
 from collections.abc import Callable
 from functools import wraps
+from inspect import unwrap
 from typing import Any
 
 from ..._http.route import Route
@@ -64,7 +65,7 @@ def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
                     raise
                 response = boundary.respond(exchanges[-1], error)
             for exchange in reversed(exchanges):
-                response = exchange.finish(response)
+                response = _finish(exchange, response, run_operation)
             return response
         except BaseException as error:
             for exchange in reversed(exchanges):
@@ -74,3 +75,13 @@ def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
             delattr(request, _EXCHANGES)
 
     return run_and_finish
+
+
+def _finish(exchange: Exchange, response: Any, run_operation: Callable[..., Any]) -> Any:
+    try:
+        return exchange.finish(response)
+    except Exception as error:
+        # A decorator without functools.wraps hides the operation. Django's middleware then gets the error.
+        if error is not exchange.violation or not (operation := getattr(unwrap(run_operation), "__self__", None)):
+            raise
+        return exchange.finish(operation.api.on_exception(exchange.request, error))

@@ -74,6 +74,11 @@ def _override(exchange: Exchange, view: Any) -> None:
             if exchange.replacement is None:
                 response = finalize_response(request, response, *args, **kwargs)
             return exchange.finish(response)
+        except Exception as error:
+            if error is not exchange.violation:
+                raise
+            view.headers = view.default_response_headers | view.headers  # finalize_response has removed Vary.
+            return finalize(request, handle(error), *args, **kwargs)
         finally:
             exchange.close()
 
