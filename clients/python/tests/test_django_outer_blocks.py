@@ -10,12 +10,14 @@ from functools import partial
 import pytest
 from adapter_support import django_view
 from comparison import compare, events, new_key, reason, rows, run
-from django.db import IntegrityError, connection, connections, transaction
+from django.core.exceptions import PermissionDenied
+from django.db import DataError, IntegrityError, connection, connections, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
-from django_support import add, sender
+from django_support import Entry, add, sender
 from pg_idempotency.django import idempotent
+from psycopg import IsolationLevel
 from rest_framework.decorators import api_view
 from rest_framework.response import Response
 from rules_support import in_transaction
@@ -241,6 +243,87 @@ def test_second_run_in_a_block_undoes_only_itself(database, ending, has_savepoin
     view = atomic(savepoint=has_savepoint)(django_view(lambda writer: handlers.pop()(writer), None))
     view = responding(retrying(view, view), lambda: None, 500)
     assert result(database, view, new_key()) == (500, ["access", "between"], ["between"])
+
+
+@pytest.mark.parametrize("failure", ["SELECT 1", "SELECT 1 / 0"])
+def test_each_run_can_set_the_isolation_level(database, failure):
+    def fail(writer):
+        with suppress(DataError):
+            writer.commit(failure)
+        raise LookupError
+
+    handlers = [lambda writer: writer.add(writer.commit("SHOW transaction_isolation")) or 201, fail]
+    protected = django_view(lambda writer: handlers.pop()(writer), None)
+
+    @atomic
+    def view(request):
+        connection.cursor().execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        return protected(request)
+
+    assert result(database, retrying(view, view), new_key())[:2] == (201, ["between", "serializable"])
+
+
+def test_second_run_sees_what_has_committed_since_the_first(database, monkeypatch):
+    def second(request):
+        database.execute("INSERT INTO entry (item) VALUES ('ready')")
+        return protected(request)
+
+    def view(request):
+        with suppress(LookupError):
+            return atomic(protected)(request)
+        return atomic(second)(request)
+
+    protected = django_view(lambda _: Entry.objects.all()[0] and 201, None)
+    connection.ensure_connection()
+    monkeypatch.setattr(connection.connection, "isolation_level", IsolationLevel.REPEATABLE_READ)
+    assert result(database, view, new_key()) == (201, ["ready"], [])
+
+
+def test_second_run_that_closes_the_connection_leaves_no_block(database):
+    handlers = [lambda _: connection.close() or {}["missing"], write_and_fail]
+    view = atomic(django_view(lambda writer: handlers.pop()(writer), None))
+    assert result(database, retrying(view, view), new_key()) == (500, [], [])
+
+
+@pytest.mark.parametrize(("status", "expected"), [(201, 500), (409, 409)])
+def test_aborted_block_reports_no_success(database, status, expected):
+    def handler(writer):
+        writer.add("view")
+        with suppress(DataError):
+            writer.commit("SELECT 1 / 0")
+        return status
+
+    view = api_view(["POST"])(atomic(django_view(handler, None)))
+    assert result(database, view, new_key()) == (expected, [], [])
+
+
+def test_exception_of_a_view_that_is_called_directly_fails_the_block(database):
+    database.execute("DELETE FROM entry")
+    view = atomic(django_view(lambda writer: writer.add("view") or raise_forbidden(), None))
+    with pytest.raises(PermissionDenied):
+        view(RequestFactory().post("/", headers=new_key()))
+    assert rows(database) == []
+
+
+def raise_forbidden():
+    raise PermissionDenied
+
+
+def marking_in_the_view(request):
+    return django_view(lambda _: transaction.set_rollback(True) or 400, None)(request)
+
+
+@api_view(["POST"])
+def marking_in_the_method(request):
+    with suppress(LookupError):
+        return atomic(django_view(write_and_fail, None))(request)
+    return transaction.set_rollback(True) or HttpResponse(status=400)
+
+
+@pytest.mark.parametrize("marking", [marking_in_the_view, marking_in_the_method])
+def test_rollback_mark_reaches_the_block(database, atomic_requests, marking):
+    view = after("access", atomic(after("undone", marking)))
+    assert [result(database, view, headers) for headers in ({}, new_key())] == [(400, ["access"], [])] * 2
 
 
 def add_twice():

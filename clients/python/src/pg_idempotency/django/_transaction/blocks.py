@@ -1,7 +1,8 @@
 """Keeps Django's stack of atomic blocks in order, although the key's block can outlast a block around the decorator.
 
 Django always ends the innermost block, whichever one exits. So a block that exits before a later one only waits in the
-stack, and really ends when that one has ended.
+stack, and really ends when that one has ended. From the outermost, the stack has: open blocks, waiting blocks, the
+key's block, and the view's blocks.
 """
 
 from collections.abc import Callable
@@ -44,6 +45,9 @@ class KeyBlock(transaction.Atomic):
         """Returns the blocks that would be open without a key, except those of a TestCase."""
         return [each for each in application_blocks(self.connection) if each is not self]
 
+    def outer_blocks(self) -> list[Any]:
+        return list(takewhile(lambda each: each is not self, application_blocks(self.connection)))
+
     def postpone(self, end: Exit) -> None:
         """Makes the nearest open block around this one end after it."""
         blocks = self.connection.atomic_blocks
@@ -60,11 +64,9 @@ class KeyBlock(transaction.Atomic):
             self._end(commit)
 
     def discard(self) -> None:
-        """Ends this block and the waiting ones without SQL, because an outer rollback undoes their work."""
-        needs_rollback = self.connection.needs_rollback
+        """Ends this block and the waiting ones without SQL, and marks the next block for rollback."""
         self.forget_savepoints()
         self.end(commit=False)
-        self.connection.needs_rollback = needs_rollback
 
     def forget_savepoints(self) -> None:
         """Keeps this block and the waiting ones from using their savepoints, which would end every later one."""
@@ -100,11 +102,10 @@ def _exit_block(
     exit_block: Callable[..., None], block: Any, exc_type: object, exc_value: object, traceback: object
 ) -> None:
     connection: Any = transaction.get_connection(block.using)
-    end = partial(exit_block, block, exc_type, exc_value, traceback)
+    end: Exit = partial(exit_block, block, exc_type, exc_value, traceback)
     if isinstance(innermost := _innermost(connection), KeyBlock) and innermost is not block:
-        innermost.on_outer_exit(end, exc_type is not None)
-    else:
-        _end_with_waiting(connection, end)
+        end = partial(innermost.on_outer_exit, end, exc_type is not None)
+    _end_with_waiting(connection, end)
 
 
 def _end_with_waiting(connection: Any, end: Exit) -> None:

@@ -41,7 +41,7 @@ def run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
 
 
 def _report_exception(on_exception: Callable[..., Any], api: object, request: Any, exc: Exception) -> Any:
-    """Only here is an exception final, because an outer decorator may catch it, or serialization may raise it."""
+    """Reports an exception that no outer decorator has caught, or that serialization has raised."""
     for exchange in reversed(getattr(request, _EXCHANGES, ())):
         if exchange.stage is Stage.BETWEEN_RUNS:
             exchange.handler_raised(exc)
