@@ -297,16 +297,30 @@ def test_aborted_block_reports_no_success(database, status, expected):
     assert result(database, view, new_key()) == (expected, [], [])
 
 
+def write_and_forbid(writer):
+    writer.add("view")
+    raise PermissionDenied
+
+
 def test_exception_of_a_view_that_is_called_directly_fails_the_block(database):
     database.execute("DELETE FROM entry")
-    view = atomic(django_view(lambda writer: writer.add("view") or raise_forbidden(), None))
-    with pytest.raises(PermissionDenied):
-        view(RequestFactory().post("/", headers=new_key()))
+    with pytest.raises(PermissionDenied), atomic():
+        django_view(write_and_forbid, None)(RequestFactory().post("/", headers=new_key()))
     assert rows(database) == []
 
 
-def raise_forbidden():
-    raise PermissionDenied
+def test_block_can_catch_the_exception_of_a_view_that_is_called_directly(database):
+    database.execute("DELETE FROM entry")
+    view, key = django_view(write_and_forbid, None), new_key()
+    with atomic(), pytest.raises(PermissionDenied):
+        view(RequestFactory().post("/", headers=key))
+    retry = view(RequestFactory().post("/", headers=key))
+    assert (rows(database), retry.status_code, retry["Idempotent-Replayed"]) == (["view"], 403, "true")
+
+
+def test_response_to_a_deadlock_fails_the_block(database, atomic_requests):
+    view = django_view(lambda writer: writer.commit("DO $$ BEGIN RAISE deadlock_detected; END $$"), None)
+    assert result(database, atomic(after("debit", view)), new_key()) == (503, [], [])
 
 
 def marking_in_the_view(request):
