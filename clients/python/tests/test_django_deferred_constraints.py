@@ -53,6 +53,20 @@ def test_error_handler_cannot_hide_the_loss_of_a_callback(adapter, handler):
     assert reason(send(new_key())) == (500, "configuration")
 
 
+@only(DJANGO)
+@pytest.mark.parametrize(("kept", "status"), [(["kept"], 500), ([], 409)])
+def test_writes_of_a_failed_block_do_not_count(adapter, kept, status):
+    def handler(writer):
+        with suppress(LookupError), transaction.atomic():
+            add("first"), add("second")
+            raise LookupError
+        for item in kept:
+            add(item)
+        return in_statement(writer)
+
+    assert adapter(handler, lambda _: 409)(new_key()).status_code == status
+
+
 def in_second_run(request):
     handlers = [in_statement, lambda _: {}["missing"]]
     view = transaction.atomic(django_view(lambda writer: handlers.pop()(writer), None))

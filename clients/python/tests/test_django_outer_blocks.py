@@ -5,13 +5,13 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from functools import partial
+from functools import partial, wraps
 
 import pytest
 from adapter_support import django_view
 from comparison import compare, events, new_key, reason, rows, run
 from django.core.exceptions import PermissionDenied
-from django.db import DataError, IntegrityError, connection, connections, transaction
+from django.db import DataError, IntegrityError, OperationalError, connection, connections, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
@@ -21,6 +21,7 @@ from psycopg import IsolationLevel
 from rest_framework.decorators import api_view
 from rest_framework.response import Response
 from rules_support import in_transaction
+from test_django import KINDS
 
 
 @pytest.fixture(params=[False, True], ids=["autocommit", "ATOMIC_REQUESTS"])
@@ -318,9 +319,43 @@ def test_block_can_catch_the_exception_of_a_view_that_is_called_directly(databas
     assert (rows(database), retry.status_code, retry["Idempotent-Replayed"]) == (["view"], 403, "true")
 
 
-def test_response_to_a_deadlock_fails_the_block(database, atomic_requests):
-    view = django_view(lambda writer: writer.commit("DO $$ BEGIN RAISE deadlock_detected; END $$"), None)
-    assert result(database, atomic(after("debit", view)), new_key()) == (503, [], [])
+@atomic
+def deadlock(writer):
+    writer.commit("DO $$ BEGIN RAISE deadlock_detected; END $$")
+
+
+def reading_afterwards(view):
+    return lambda request: (view(request), Entry.objects.count())[0]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("decorate", [lambda view: view, atomic, reading_afterwards], ids=["bare", "block", "read"])
+def test_response_to_a_deadlock_fails_the_blocks(database, atomic_requests, kind, decorate):
+    protected = django_view(deadlock, None)
+    view = after("debit", atomic(decorate(protected)) if atomic_requests else decorate(protected))
+    view = wraps(protected)(view if atomic_requests else atomic(view))
+    assert result(database, KINDS[kind](view), new_key()) == (503, [], [])
+
+
+@pytest.mark.parametrize("kind", ["django", "ninja"])
+def test_block_that_catches_a_deadlock_commits(database, atomic_requests, kind):
+    @atomic
+    @wraps(protected := django_view(deadlock, None))
+    def view(request):
+        add("order")
+        with suppress(OperationalError):
+            protected(request)
+        return HttpResponse(status=201)
+
+    assert result(database, KINDS[kind](view), new_key()) == (201, ["order"], [])
+
+
+def test_deadlock_of_a_view_that_is_called_directly_leaves_the_block_alone(database):
+    database.execute("DELETE FROM entry")
+    with atomic():
+        add("order")
+        response = django_view(deadlock, None)(RequestFactory().post("/", headers=new_key()))
+    assert (response.status_code, rows(database)) == (503, ["order"])
 
 
 def marking_in_the_view(request):
