@@ -16,6 +16,7 @@ from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
 from django_support import Entry, add, sender
+from pg_idempotency import ConfigurationError
 from pg_idempotency.django import idempotent
 from psycopg import IsolationLevel
 from rest_framework.decorators import api_view
@@ -337,17 +338,53 @@ def test_response_to_a_deadlock_fails_the_blocks(database, atomic_requests, kind
     assert result(database, KINDS[kind](view), new_key()) == (503, [], [])
 
 
-@pytest.mark.parametrize("kind", ["django", "ninja"])
-def test_block_that_catches_a_deadlock_commits(database, atomic_requests, kind):
-    @atomic
-    @wraps(protected := django_view(deadlock, None))
-    def view(request):
-        add("order")
-        with suppress(OperationalError):
-            protected(request)
-        return HttpResponse(status=201)
+@pytest.mark.parametrize("kind", KINDS)
+def test_response_to_a_deadlock_fails_a_block_around_the_framework(database, kind):
+    view = atomic(after("debit", KINDS[kind](django_view(deadlock, None))))
+    assert result(database, view, new_key()) == (503, [], [])
 
-    assert result(database, KINDS[kind](view), new_key()) == (201, ["order"], [])
+
+def queueing(view):
+    @wraps(view)
+    def wrapper(request):
+        with suppress(OperationalError, ConfigurationError):
+            return view(request)
+        return add("queued") and HttpResponse(status=202)
+
+    return wrapper
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("decorate", "kept"),
+    [(lambda view: atomic(queueing(view)), ["queued", "view"]), (lambda view: queueing(atomic(view)), ["queued"])],
+    ids=["in the block", "after the block"],
+)
+def test_response_to_a_caught_deadlock_is_stored(database, atomic_requests, kind, decorate, kept):
+    view = decorate(django_view(lambda writer: writer.add("view") or deadlock(writer), None))
+    compare(database, sender(KINDS[kind](view)), 202, kept)
+
+
+def test_decorator_can_write_after_a_serialization_failure_of_the_block(database):
+    view = django_view(lambda writer: writer.commit("DO $$ BEGIN RAISE serialization_failure; END $$"), None)
+    compare(database, sender(queueing(atomic(view))), 202, ["queued"])
+
+
+def test_lost_connection_in_a_block_asks_for_a_retry(database):
+    def disconnect(writer):
+        database.execute("SELECT pg_terminate_backend(%s, 30000)", [connection.connection.info.backend_pid])
+        writer.add("view")
+
+    try:
+        assert result(database, atomic(after("debit", django_view(disconnect, None))), new_key()) == (503, [], [])
+    finally:
+        connection.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_cannot_hide_a_rejection(database, atomic_requests, kind):
+    view = atomic(queueing(django_view(lambda writer: writer.add("view") or writer.commit("COMMIT"), None)))
+    assert (reason(sender(KINDS[kind](view))(new_key())), rows(database)) == ((500, "configuration"), [])
 
 
 def test_deadlock_of_a_view_that_is_called_directly_leaves_the_block_alone(database):

@@ -37,18 +37,16 @@ def run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
     """Runs the view in the transaction, and registers the exchange for `_finishing` to end."""
     if exchange.runs == 0:
         getattr(exchange.request, _EXCHANGES).append(exchange)
-    response = exchange.run(handler)
-    if exchange.answered:
-        exchange.finish(response)
-        raise exchange.answered
-    return response
+    return exchange.run(handler)
 
 
 def _report_exception(on_exception: Callable[..., Any], api: object, request: Any, exc: Exception) -> Any:
     """Reports an exception that no outer decorator has caught, or that serialization has raised."""
     for exchange in reversed(getattr(request, _EXCHANGES, ())):
-        if exc is exchange.answered:
-            return exchange.replacement
+        if exchange.has_answer(exc):
+            if exchange.must_leave_block():
+                raise exc
+            return exchange.answer()
         if exchange.stage is Stage.BETWEEN_RUNS:
             exchange.handler_raised(exc)
     return on_exception(api, request, exc)
@@ -71,8 +69,7 @@ def _finishing(run_operation: Callable[..., Any]) -> Callable[..., Any]:
                     raise
                 response = boundary.respond(exchanges[-1], error)
             for exchange in reversed(exchanges):
-                if exchange.stage is not Stage.FINISHED:
-                    response = _finish(exchange, response, run_operation)
+                response = _finish(exchange, response, run_operation)
             return response
         except BaseException as error:
             for exchange in reversed(exchanges):
