@@ -8,14 +8,14 @@ from functools import partial, wraps
 import pytest
 from comparison import LONG, events, new_key, run
 from django.core.exceptions import PermissionDenied
-from django.db import IntegrityError, connection, connections, transaction
+from django.db import IntegrityError, OperationalError, connection, connections, transaction
 from django.http import HttpResponse
 from django_support import add, sender
 from pg_idempotency.django import idempotent
 from rest_framework.decorators import api_view
 from test_django_comparison import operation
 
-ERRORS = LookupError, PermissionDenied
+ERRORS = LookupError, PermissionDenied, OperationalError
 
 
 def generate(seed):
@@ -48,8 +48,10 @@ def generate(seed):
 class Request:
     """Runs the steps."""
 
-    def __init__(self, call_view, depth):
-        self.call_view, self.depth = call_view, depth
+    def __init__(self, call_view, setting):
+        self.call_view, self.depth = call_view, int(setting == "ATOMIC_REQUESTS")
+        self.request_depth = int(setting != "autocommit")
+        """Up to this depth, the adapter responds to a deadlock at once, so no decorator can catch it."""
         self.response, self.has_run = None, False
         self.work, self.of_handler = [], set()
         """A 5xx may undo the view's work. Once it has returned, that includes the blocks around it, and later work."""
@@ -120,9 +122,14 @@ class Request:
     def respond(self, steps, ending):
         self.has_run = True
         self.run(steps)
+        if ending is OperationalError and self.depth > self.request_depth:
+            with transaction.atomic():
+                connection.cursor().execute("DO $$ BEGIN RAISE deadlock_detected; END $$")
+        # After commits, only the framework's exception lets an error handler write: "Error handlers in Python".
+        if ending is PermissionDenied or (ending in ERRORS and self.of_handler and not self.depth):
+            raise PermissionDenied
         if ending in ERRORS:
-            # After commits, only the framework's exception lets an error handler write: "Error handlers in Python".
-            raise PermissionDenied if self.of_handler and not self.depth else ending
+            raise LookupError
         return HttpResponse(status=ending)
 
 
@@ -135,7 +142,7 @@ def test_generated_decorators(database, monkeypatch, request, serve, setting):
 
     @wraps(protected)
     def view(request, **_):
-        requests.append(Request(lambda respond: protected(request, respond), int(setting == "ATOMIC_REQUESTS")))
+        requests.append(Request(lambda respond: protected(request, respond), setting))
         requests[-1].run(steps)
         return requests[-1].response or HttpResponse(status=status)
 
@@ -147,7 +154,7 @@ def test_generated_decorators(database, monkeypatch, request, serve, setting):
         plain, keyed = run(database, send, {}), run(database, send, key)
         expected, kept = {*plain.rows, *plain.events}, {*keyed.rows, *keyed.events}
         may_be_undone = requests[0].of_handler if plain.status >= 500 else set()
-        assert keyed.status == plain.status, steps
+        assert keyed.status in ((500, 503) if plain.status == 500 else (plain.status,)), steps
         assert expected - may_be_undone <= kept <= expected, steps
         if any(row.startswith("view") for row in keyed.rows):
             run(database, send, key)

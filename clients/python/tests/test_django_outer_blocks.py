@@ -365,6 +365,17 @@ def test_response_to_a_caught_deadlock_is_stored(database, atomic_requests, kind
     compare(database, sender(KINDS[kind](view)), 202, kept)
 
 
+def test_deadlock_of_the_second_run_fails_its_block(database, atomic_requests):
+    def view(request):
+        handlers = [deadlock, lambda _: {}["missing"]]
+        protected = django_view(lambda writer: handlers.pop()(writer), None)
+        with suppress(LookupError):
+            return protected(request)
+        return queueing(atomic(protected))(request)
+
+    compare(database, sender(view), 202, ["queued"])
+
+
 def test_decorator_can_write_after_a_serialization_failure_of_the_block(database):
     view = django_view(lambda writer: writer.commit("DO $$ BEGIN RAISE serialization_failure; END $$"), None)
     compare(database, sender(queueing(atomic(view))), 202, ["queued"])

@@ -13,7 +13,8 @@ from ..._http.route import Route
 from ..._support.patches import patch
 from .._openapi import describe
 from . import boundary
-from .reservation import Exchange, Stage
+from .reservation import Exchange
+from .view_transaction import Stage
 
 # An attribute of the request while an operation runs: the exchanges that it must finish.
 _EXCHANGES = "_idempotency_ninja"
