@@ -157,10 +157,14 @@ def test_redirect_keeps_a_hook(database, atomic_requests):
     assert result(database, view, new_key()) == (303, [], ["mail"])
 
 
+def terminate(database):
+    database.execute("SELECT pg_terminate_backend(%s, 30000)", [connection.connection.info.backend_pid])
+
+
 def test_redirect_after_a_lost_connection(database):
     def disconnect(writer):
         writer.add("view")
-        database.execute("SELECT pg_terminate_backend(%s, 30000)", [connection.connection.info.backend_pid])
+        terminate(database)
         raise LookupError
 
     view = responding(atomic(django_view(disconnect, None)), lambda: None, 303)
@@ -282,7 +286,12 @@ def test_second_run_sees_what_has_committed_since_the_first(database, monkeypatc
 
 
 def test_second_run_that_closes_the_connection_leaves_no_block(database):
-    handlers = [lambda _: connection.close() or {}["missing"], write_and_fail]
+    def close(_):
+        terminate(database)
+        connection.close()
+        raise LookupError
+
+    handlers = [close, write_and_fail]
     view = atomic(django_view(lambda writer: handlers.pop()(writer), None))
     assert result(database, retrying(view, view), new_key()) == (500, [], [])
 
@@ -381,15 +390,39 @@ def test_decorator_can_write_after_a_serialization_failure_of_the_block(database
     compare(database, sender(queueing(atomic(view))), 202, ["queued"])
 
 
-def test_lost_connection_in_a_block_asks_for_a_retry(database):
-    def disconnect(writer):
-        database.execute("SELECT pg_terminate_backend(%s, 30000)", [connection.connection.info.backend_pid])
-        writer.add("view")
+def always_auditing(view):
+    def wrapper(request):
+        try:
+            return view(request)
+        finally:
+            add("audit")
 
+    return wrapper
+
+
+def test_lost_connection_in_a_block_asks_for_a_retry(database):
+    view = atomic(after("debit", django_view(lambda writer: terminate(database) or writer.add("view"), None)))
     try:
-        assert result(database, atomic(after("debit", django_view(disconnect, None))), new_key()) == (503, [], [])
+        assert result(database, always_auditing(view), new_key()) == (503, ["audit"], [])
     finally:
         connection.close()
+
+
+def test_rejection_undoes_only_the_block(database):
+    view = atomic(after("debit", django_view(lambda writer: writer.commit("COMMIT"), None)))
+    assert result(database, always_auditing(view), new_key()) == (500, ["audit"], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_decorator_cannot_hide_a_rejection_behind_its_own_exception(database, kind):
+    @wraps(in_block := atomic(django_view(lambda writer: writer.commit("COMMIT"), None)))
+    def view(request):
+        try:
+            return in_block(request)
+        except ConfigurationError as error:
+            raise PermissionDenied from error
+
+    assert reason(sender(KINDS[kind](view))(new_key())) == (500, "configuration")
 
 
 @pytest.mark.parametrize("kind", KINDS)

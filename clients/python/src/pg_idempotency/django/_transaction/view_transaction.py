@@ -134,7 +134,8 @@ class ViewTransaction(Reservation):
         # No writes are lost, because they would roll back without a key too.
         self.is_open = self.lost_writes = self.lost_commits = False
         self.raised = self.guard.may_retry = True
-        if isinstance(self.guard.failure, UnavailableError):  # The rollback ends a serialization failure.
+        # After its own rollback, the application may handle a serialization failure. A rejection is final.
+        if isinstance(self.guard.failure, UnavailableError):
             self.guard.failure = None
         self._block.discard()
         connection.needs_rollback, level = False, None
@@ -145,12 +146,14 @@ class ViewTransaction(Reservation):
                 connection.needs_rollback = True
                 failed_block()
         finally:
-            if connection.connection and not connection.closed_in_transaction:
+            if connection.connection and not connection.closed_in_transaction and not self.guard.failure:
                 with suppress(Error):  # The application's next statement reports a lost connection.
                     self._open_block()
                     # The next run's block is only a savepoint, so it could not set the level. SET takes no snapshot.
                     if level:
                         self.database.execute(f"SET TRANSACTION ISOLATION LEVEL {level}")
+                    elif self.guard.status() == IDLE:  # Django has reconnected, and the guard expects a transaction.
+                        self.database.execute("SHOW transaction_isolation")
                     self._watch()
             self.is_key_freed = self.is_open
 
