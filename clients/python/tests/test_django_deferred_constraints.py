@@ -9,6 +9,7 @@ from django.db import IntegrityError, transaction
 from django.http import HttpResponse
 from django_support import add, sender
 from rest_framework.views import APIView
+from test_error_handler_writes import auditing
 
 DANGLING = "INSERT INTO payment VALUES (404)"
 
@@ -25,10 +26,6 @@ def in_block(writer):
     writer.add("a")
     writer.commit(DANGLING)
     return 201
-
-
-def auditing(status):
-    return lambda writer: writer.add("log") or status
 
 
 @only(DJANGO)

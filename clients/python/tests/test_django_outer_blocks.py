@@ -507,8 +507,8 @@ def test_failed_hook_does_not_hide_the_commit_of_the_block(database):
     assert outcomes == ["executed"]
 
 
-@pytest.mark.parametrize(("status", "rows", "hooks"), [(201, ["access", "view"], ["view"]), (500, [], [])])
-def test_method_can_release_an_earlier_savepoint(database, atomic_requests, status, rows, hooks):
+@pytest.mark.parametrize(("status", "kept", "hooks"), [(201, ["access", "view"], ["view"]), (500, [], [])])
+def test_method_can_release_an_earlier_savepoint(database, atomic_requests, status, kept, hooks):
     create = django_view(lambda writer: writer.add("view") or status, None)
 
     @api_view(["POST"])
@@ -520,7 +520,7 @@ def test_method_can_release_an_earlier_savepoint(database, atomic_requests, stat
         transaction.savepoint_commit(savepoint)
         return response
 
-    assert result(database, view, new_key()) == (status, rows, hooks)
+    assert result(database, view, new_key()) == (status, kept, hooks)
 
 
 def test_second_run_that_finds_the_key_used_keeps_the_hook_between_the_runs(database, atomic_requests):

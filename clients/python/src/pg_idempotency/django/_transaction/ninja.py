@@ -44,10 +44,10 @@ def run(exchange: Exchange, handler: Callable[[], Any]) -> Any:
 def _report_exception(on_exception: Callable[..., Any], api: object, request: Any, exc: Exception) -> Any:
     """Reports an exception that no outer decorator has caught, or that serialization has raised."""
     for exchange in reversed(getattr(request, _EXCHANGES, ())):
-        if exchange.has_answer(exc):
+        if exchange.has_problem_for(exc):
             if exchange.must_leave_block():
                 raise exc
-            return exchange.answer()
+            return exchange.replace_with_problem()
         if exchange.stage is Stage.BETWEEN_RUNS:
             exchange.handler_raised(exc)
     return on_exception(api, request, exc)

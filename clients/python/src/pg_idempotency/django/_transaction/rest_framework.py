@@ -54,10 +54,10 @@ def _override(exchange: Exchange, view: Any) -> None:
         """Reports the exception to the exchange, and then calls the view's own handle_exception."""
         if exchange.replacement is not None:
             return exchange.replacement
-        if exchange.has_answer(error):
+        if exchange.has_problem_for(error):
             if exchange.must_leave_block():
                 raise error
-            return exchange.answer()
+            return exchange.replace_with_problem()
         try:
             exchange.handler_raised(error)
             with ExitStack() as stack:

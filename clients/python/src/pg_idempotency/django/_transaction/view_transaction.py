@@ -88,7 +88,8 @@ class ViewTransaction(Reservation):
         needs_savepoint = not self.in_request_transaction or outer_blocks > 1
         self._block = KeyBlock(connection, self._exit_outer_block, savepoint=needs_savepoint)
         self.is_open, self._callbacks = True, Callbacks(connection)
-        self.guard.driver_connection, self.guard.history.work = connection.connection, Work()
+        self.guard.driver_connection = connection.connection
+        self.guard.history.clear()
         self.guard.emulated_transaction = partial(_emulated_transaction, self._block)
         has_work = not needs_savepoint and (self.guard.status() != IDLE or connection.run_on_commit)
         self.guard.history.base_savepoint = connection.savepoint() if has_work and not self._is_doomed() else None
@@ -166,6 +167,7 @@ class ViewTransaction(Reservation):
         return True
 
     def _is_doomed(self) -> bool:
+        """Unlike `_is_aborted`, this asks the driver, so it also holds while the guard is not watching."""
         return bool(self.connection.needs_rollback) or self.guard.status() == ABORTED
 
     def _is_aborted(self) -> bool:
