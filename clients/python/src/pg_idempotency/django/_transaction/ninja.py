@@ -45,9 +45,7 @@ def _report_exception(on_exception: Callable[..., Any], api: object, request: An
     """Reports an exception that no outer decorator has caught, or that serialization has raised."""
     for exchange in reversed(getattr(request, _EXCHANGES, ())):
         if exchange.has_problem_for(exc):
-            if exchange.must_leave_block():
-                raise exc
-            return exchange.replace_with_problem()
+            return exchange.replace_or_raise(exc)
         if exchange.stage is Stage.BETWEEN_RUNS:
             exchange.handler_raised(exc)
     return on_exception(api, request, exc)

@@ -55,9 +55,7 @@ def _override(exchange: Exchange, view: Any) -> None:
         if exchange.replacement is not None:
             return exchange.replacement
         if exchange.has_problem_for(error):
-            if exchange.must_leave_block():
-                raise error
-            return exchange.replace_with_problem()
+            return exchange.replace_or_raise(error)
         try:
             exchange.handler_raised(error)
             with ExitStack() as stack:

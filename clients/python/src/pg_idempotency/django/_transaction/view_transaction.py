@@ -135,7 +135,7 @@ class ViewTransaction(Reservation):
         # No writes are lost, because they would roll back without a key too.
         self.is_open = self.lost_writes = self.lost_commits = False
         self.raised = self.guard.may_retry = True
-        # After its own rollback, the application may handle a serialization failure. A rejection is final.
+        # After its own rollback, the application may handle a serialization failure, but not a rejection.
         if isinstance(self.guard.failure, UnavailableError):
             self.guard.failure = None
         self._block.discard()
@@ -147,7 +147,9 @@ class ViewTransaction(Reservation):
                 connection.needs_rollback = True
                 failed_block()
         finally:
-            if connection.connection and not connection.closed_in_transaction and not self.guard.failure:
+            # After a rejection, ours would only fail later writes, unless a remaining block must roll back with it.
+            needs_block = not self.guard.failure or application_blocks(connection)
+            if needs_block and connection.connection and not connection.closed_in_transaction:
                 with suppress(Error):  # The application's next statement reports a lost connection.
                     self._open_block()
                     # The next run's block is only a savepoint, so it could not set the level. SET takes no snapshot.

@@ -1,0 +1,154 @@
+"""After a deadlock, a lost connection or a rejection, no block around the decorator commits part of its work."""
+
+from contextlib import suppress
+from functools import partial, wraps
+
+import pytest
+from adapter_support import django_view
+from comparison import compare, new_key, reason, rows
+from django.core.exceptions import PermissionDenied
+from django.db import OperationalError, connection
+from django.db.transaction import atomic
+from django.http import HttpResponse
+from django.test import RequestFactory
+from django_support import Entry, add, sender
+from ninja.errors import HttpError
+from pg_idempotency import ConfigurationError
+from rest_framework.exceptions import ValidationError
+from test_django import KINDS
+from test_django_outer_blocks import after, result, terminate
+
+
+@atomic
+def deadlock(writer):
+    writer.commit("DO $$ BEGIN RAISE deadlock_detected; END $$")
+
+
+def reading_afterwards(view):
+    return lambda request: (view(request), Entry.objects.count())[0]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("decorate", [lambda view: view, atomic, reading_afterwards], ids=["bare", "block", "read"])
+def test_response_to_a_deadlock_fails_the_blocks(database, atomic_requests, kind, decorate):
+    protected = django_view(deadlock, None)
+    view = after("debit", atomic(decorate(protected)) if atomic_requests else decorate(protected))
+    view = wraps(protected)(view if atomic_requests else atomic(view))
+    assert result(database, KINDS[kind](view), new_key()) == (503, [], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_response_to_a_deadlock_fails_a_block_around_the_framework(database, kind):
+    view = atomic(after("debit", KINDS[kind](django_view(deadlock, None))))
+    assert result(database, view, new_key()) == (503, [], [])
+
+
+def queueing(view):
+    @wraps(view)
+    def wrapper(request):
+        with suppress(OperationalError, ConfigurationError):
+            return view(request)
+        return add("queued") and HttpResponse(status=202)
+
+    return wrapper
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("decorate", "kept"),
+    [(lambda view: atomic(queueing(view)), ["queued", "view"]), (lambda view: queueing(atomic(view)), ["queued"])],
+    ids=["in the block", "after the block"],
+)
+def test_response_to_a_caught_deadlock_is_stored(database, atomic_requests, kind, decorate, kept):
+    view = decorate(django_view(lambda writer: writer.add("view") or deadlock(writer), None))
+    compare(database, sender(KINDS[kind](view)), 202, kept)
+
+
+def test_deadlock_of_the_second_run_fails_its_block(database, atomic_requests):
+    def view(request):
+        handlers = [deadlock, lambda _: {}["missing"]]
+        protected = django_view(lambda writer: handlers.pop()(writer), None)
+        with suppress(LookupError):
+            return protected(request)
+        return queueing(atomic(protected))(request)
+
+    compare(database, sender(view), 202, ["queued"])
+
+
+def fail_to_serialize(writer):
+    writer.commit("DO $$ BEGIN RAISE serialization_failure; END $$")
+
+
+def test_decorator_can_write_after_a_serialization_failure_of_the_block(database):
+    compare(database, sender(queueing(atomic(django_view(fail_to_serialize, None)))), 202, ["queued"])
+
+
+@pytest.mark.parametrize(
+    ("kind", "busy"), [("rest_framework", ValidationError), ("ninja", partial(HttpError, 400))], ids=["rest", "ninja"]
+)
+def test_translated_serialization_failure_asks_for_a_retry(database, atomic_requests, kind, busy):
+    @wraps(protected := django_view(fail_to_serialize, None))
+    def translating(request):
+        try:
+            return protected(request)
+        except OperationalError as error:
+            raise busy("busy") from error
+
+    assert result(database, atomic(after("debit", KINDS[kind](translating))), new_key()) == (503, [], [])
+
+
+def always_auditing(view):
+    def wrapper(request):
+        try:
+            return view(request)
+        finally:
+            add("audit")
+
+    return wrapper
+
+
+def test_lost_connection_in_a_block_asks_for_a_retry(database):
+    view = atomic(after("debit", django_view(lambda writer: terminate(database) or writer.add("view"), None)))
+    try:
+        assert result(database, always_auditing(view), new_key()) == (503, ["audit"], [])
+    finally:
+        connection.close()
+
+
+def test_rejection_undoes_only_the_block(database):
+    view = atomic(after("debit", django_view(lambda writer: writer.commit("COMMIT"), None)))
+    assert result(database, always_auditing(view), new_key()) == (500, ["audit"], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("decorate", [lambda view: view, queueing], ids=["raised", "caught"])
+def test_rejection_undoes_every_block(database, kind, decorate):
+    rejected = atomic(django_view(lambda writer: writer.commit("COMMIT"), None))
+    assert result(database, atomic(after("debit", KINDS[kind](decorate(rejected)))), new_key()) == (500, [], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_decorator_cannot_hide_a_rejection_behind_its_own_exception(database, kind):
+    @wraps(in_block := atomic(django_view(lambda writer: writer.commit("COMMIT"), None)))
+    def view(request):
+        try:
+            return in_block(request)
+        except ConfigurationError as error:
+            raise PermissionDenied from error
+
+    assert reason(sender(KINDS[kind](view))(new_key())) == (500, "configuration")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_block_cannot_hide_a_rejection(database, atomic_requests, kind):
+    database.execute("DELETE FROM entry")
+    view = atomic(queueing(django_view(lambda writer: writer.add("view") or writer.commit("COMMIT"), None)))
+    assert (reason(sender(KINDS[kind](view))(new_key())), rows(database)) == ((500, "configuration"), [])
+
+
+def test_deadlock_of_a_view_that_is_called_directly_leaves_the_block_alone(database):
+    database.execute("DELETE FROM entry")
+    with atomic():
+        add("order")
+        response = django_view(deadlock, None)(RequestFactory().post("/", headers=new_key()))
+    assert (response.status_code, rows(database)) == (503, ["order"])
