@@ -1,13 +1,13 @@
-"""After a deadlock, a lost connection or a rejection, no block around the decorator commits part of its work."""
+"""After a database error or a rejection, no block around the decorator commits part of its work."""
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial, wraps
 
 import pytest
 from adapter_support import django_view
 from comparison import compare, new_key, reason, rows
 from django.core.exceptions import PermissionDenied
-from django.db import OperationalError, connection
+from django.db import DataError, OperationalError, connection
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
@@ -152,3 +152,31 @@ def test_deadlock_of_a_view_that_is_called_directly_leaves_the_block_alone(datab
         add("order")
         response = django_view(deadlock, None)(RequestFactory().post("/", headers=new_key()))
     assert (response.status_code, rows(database)) == (503, ["order"])
+
+
+def divide_and_respond(writer, block=nullcontext):
+    with suppress(DataError), block():
+        writer.commit("SELECT 1 / 0")
+    return 403
+
+
+def divide_and_raise(writer):
+    divide_and_respond(writer)
+    raise PermissionDenied
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("handler", "status", "kept"),
+    [
+        (divide_and_respond, 403, []),
+        (divide_and_raise, 403, []),
+        (partial(divide_and_respond, block=atomic), 403, ["debit"]),
+        (lambda _: 429, 429, ["debit"]),
+    ],
+    ids=["returned", "raised", "in a savepoint", "transient status"],
+)
+def test_only_a_failed_statement_aborts_the_block(database, atomic_requests, kind, handler, status, kept):
+    view = atomic(after("debit", KINDS[kind](django_view(handler, None))))
+    assert result(database, view, {})[1] == kept  # Under ATOMIC_REQUESTS, Django fails to end an aborted block.
+    assert result(database, view, new_key()) == (status, kept, [])

@@ -168,6 +168,11 @@ class ViewTransaction(Reservation):
         self._restart(None)
         return True
 
+    def _mark_aborted_block(self) -> None:
+        """Without a key, a failed statement aborts the application's block, so our savepoint must not rescue it."""
+        if self.is_in_application_block() and self._block.is_innermost() and self._is_doomed():
+            self.connection.needs_rollback = True
+
     def _is_doomed(self) -> bool:
         """Unlike `_is_aborted`, this asks the driver, so it also holds while the guard is not watching."""
         return bool(self.connection.needs_rollback) or self.guard.status() == ABORTED
