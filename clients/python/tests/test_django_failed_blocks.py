@@ -7,7 +7,7 @@ import pytest
 from adapter_support import django_view
 from comparison import compare, new_key, reason, rows
 from django.core.exceptions import PermissionDenied
-from django.db import DataError, OperationalError, connection
+from django.db import DataError, OperationalError, connection, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
@@ -16,7 +16,7 @@ from ninja.errors import HttpError
 from pg_idempotency import ConfigurationError
 from rest_framework.exceptions import ValidationError
 from test_django import KINDS
-from test_django_outer_blocks import after, result, terminate
+from test_django_outer_blocks import after, hook, result, terminate
 
 
 @atomic
@@ -167,16 +167,46 @@ def divide_and_raise(writer):
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(
-    ("handler", "status", "kept"),
+    ("handler", "kept"),
     [
-        (divide_and_respond, 403, []),
-        (divide_and_raise, 403, []),
-        (partial(divide_and_respond, block=atomic), 403, ["debit"]),
-        (lambda _: 429, 429, ["debit"]),
+        (divide_and_respond, []),
+        (divide_and_raise, []),
+        (partial(divide_and_respond, block=atomic), ["debit"]),
+        (lambda _: 429, ["debit"]),
     ],
     ids=["returned", "raised", "in a savepoint", "transient status"],
 )
-def test_only_a_failed_statement_aborts_the_block(database, atomic_requests, kind, handler, status, kept):
+def test_only_a_failed_statement_aborts_the_block(database, atomic_requests, kind, handler, kept):
     view = atomic(after("debit", KINDS[kind](django_view(handler, None))))
-    assert result(database, view, {})[1] == kept  # Under ATOMIC_REQUESTS, Django fails to end an aborted block.
-    assert result(database, view, new_key()) == (status, kept, [])
+    plain, keyed = (result(database, view, headers) for headers in ({}, new_key()))
+    assert keyed == plain
+    assert keyed[1] == kept
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(("status", "sent"), [(403, 403), (201, 500)])
+def test_aborted_block_runs_no_hook_of_the_view(database, kind, status, sent):
+    def handler(writer):
+        hook("view")
+        return divide_and_respond(writer) and status
+
+    assert result(database, atomic(after("debit", KINDS[kind](django_view(handler, None)))), new_key()) == (
+        sent,
+        [],
+        [],
+    )
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_decorator_can_return_to_its_savepoint_after_a_failed_statement(database, atomic_requests, kind):
+    protected = KINDS[kind](django_view(lambda writer: add("view") and divide_and_respond(writer), None))
+
+    @atomic
+    def view(request):
+        add("access")
+        savepoint = transaction.savepoint()
+        response = protected(request)
+        transaction.savepoint_rollback(savepoint)
+        return add("audit") and response
+
+    assert [result(database, view, headers) for headers in ({}, new_key())] == [(403, ["access", "audit"], [])] * 2

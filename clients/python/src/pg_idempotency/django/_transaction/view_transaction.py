@@ -38,6 +38,8 @@ class ViewTransaction(Reservation):
     guard: ViewGuard
     _block: KeyBlock
     _callbacks: Callbacks
+    _has_failed_statement: bool
+    """A statement of the application had aborted the transaction at the last `_note_failed_statement`."""
 
     def __init__(self, route: Route, report: Report, name: str, using: str) -> None:
         super().__init__(route, report, name)
@@ -87,7 +89,7 @@ class ViewTransaction(Reservation):
         # A block of the application inside that of ATOMIC_REQUESTS needs our savepoint for its own rollback.
         needs_savepoint = not self.in_request_transaction or outer_blocks > 1
         self._block = KeyBlock(connection, self._exit_outer_block, savepoint=needs_savepoint)
-        self.is_open, self._callbacks = True, Callbacks(connection)
+        self.is_open, self._callbacks, self._has_failed_statement = True, Callbacks(connection), False
         self.guard.driver_connection = connection.connection
         self.guard.history.clear()
         self.guard.emulated_transaction = partial(_emulated_transaction, self._block)
@@ -168,10 +170,9 @@ class ViewTransaction(Reservation):
         self._restart(None)
         return True
 
-    def _mark_aborted_block(self) -> None:
-        """Without a key, a failed statement aborts the application's block, so our savepoint must not rescue it."""
-        if self.is_in_application_block() and self._block.is_innermost() and self._is_doomed():
-            self.connection.needs_rollback = True
+    def _note_failed_statement(self) -> None:
+        """Call this before the package's own statements, because they can abort the transaction too."""
+        self._has_failed_statement = self.guard.is_aborted
 
     def _is_doomed(self) -> bool:
         """Unlike `_is_aborted`, this asks the driver, so it also holds while the guard is not watching."""
@@ -220,15 +221,28 @@ class ViewTransaction(Reservation):
             # Writes in an aborted outer block are not lost, because they would also roll back without a key.
             if any(self.guard.history.work) and is_undone and not (self.has_outer_block and is_aborted):
                 self.lost_writes = True
-            if self.connection.needs_rollback and self._block.is_innermost() and self.is_in_application_block():
-                self._block.forget_savepoints()  # The mark is meant for the application's block.
-            with suppress(Error):  # The server rolls back the transaction of a lost connection.
+            # The server rolls back the transaction of a lost connection.
+            with self._leaving_failure(), suppress(Error):
                 self._end_block(commit=self.is_key_freed and not is_aborted and not self.guard.failure)
             if is_undone and not self.has_outer_block and not self.matches_response:
                 self.lost_commits = True
                 with suppress(Error):
                     self.lost_commits = self.includes_writes(work)
             self.is_key_freed = False
+
+    @contextmanager
+    def _leaving_failure(self) -> Iterator[None]:
+        """Ends our block without rescuing the application's from a rollback mark or a failed statement."""
+        is_marked, stays_aborted = self.connection.needs_rollback, False
+        if self._block.is_innermost() and self.is_in_application_block():
+            stays_aborted = self._has_failed_statement and self._block.savepoint and self.guard.status() == ABORTED
+            if is_marked or stays_aborted:
+                self._block.forget_savepoints()
+        if stays_aborted:
+            self._callbacks.drop_those_of_view()
+        yield
+        if stays_aborted:
+            self.connection.needs_rollback = is_marked  # A new mark would make savepoint_rollback() fail.
 
     def _repeat_error_writes(self) -> None:
         """Frees the key, and commits the statements and on_commit callbacks of error handlers that this has undone."""
