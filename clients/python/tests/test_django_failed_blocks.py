@@ -210,3 +210,19 @@ def test_decorator_can_return_to_its_savepoint_after_a_failed_statement(database
         return add("audit") and response
 
     assert [result(database, view, headers) for headers in ({}, new_key())] == [(403, ["access", "audit"], [])] * 2
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_aborted_block_keeps_no_session_lock(database, atomic_requests, kind):
+    def handler(writer):
+        writer.commit("SELECT pg_advisory_lock(8)")
+        try:
+            writer.commit("SELECT 1 / 0")
+        finally:
+            writer.commit("SELECT pg_advisory_unlock(8)")
+
+    try:
+        assert result(database, atomic(KINDS[kind](django_view(handler, None))), new_key()) == (500, [], [])
+        assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
+    finally:
+        connection.close()
