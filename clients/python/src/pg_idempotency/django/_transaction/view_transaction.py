@@ -94,7 +94,8 @@ class ViewTransaction(Reservation):
         self.guard.history.clear()
         self.guard.emulated_transaction = partial(_emulated_transaction, self._block)
         has_work = not needs_savepoint and (self.guard.status() != IDLE or connection.run_on_commit)
-        self.guard.history.base_savepoint = connection.savepoint() if has_work and not self._is_doomed() else None
+        can_keep_work = has_work and not self.guard.must_roll_back()
+        self.guard.history.base_savepoint = connection.savepoint() if can_keep_work else None
 
     def _note_outer_block(self, *, exists: bool) -> None:
         self.has_outer_block = exists
@@ -113,7 +114,7 @@ class ViewTransaction(Reservation):
 
     def _exit_outer_block(self, end: Exit, has_raised: bool) -> None:
         """A block around the decorator that succeeds commits only with the key. One that fails rolls back at once."""
-        if has_raised or self._is_doomed():
+        if has_raised or self.guard.must_roll_back():
             # A success must not hide the rollback that a caught error causes.
             is_hidden = not (has_raised or self.raised or self.connection.needs_rollback)
             self._restart(end)
@@ -174,10 +175,6 @@ class ViewTransaction(Reservation):
         """Call this before the package's own statements, because they can abort the transaction too."""
         self._has_failed_statement = self.guard.is_aborted
 
-    def _is_doomed(self) -> bool:
-        """Unlike `_is_aborted`, this asks the driver, so it also holds while the guard is not watching."""
-        return bool(self.connection.needs_rollback) or self.guard.status() == ABORTED
-
     def _is_aborted(self) -> bool:
         return self.guard.is_aborted or bool(self.connection.needs_rollback)
 
@@ -222,7 +219,7 @@ class ViewTransaction(Reservation):
             if any(self.guard.history.work) and is_undone and not (self.has_outer_block and is_aborted):
                 self.lost_writes = True
             # The server rolls back the transaction of a lost connection.
-            with self._leaving_failure(), suppress(Error):
+            with self._keeping_outer_block_failed(), suppress(Error):
                 self._end_block(commit=self.is_key_freed and not is_aborted and not self.guard.failure)
             if is_undone and not self.has_outer_block and not self.matches_response:
                 self.lost_commits = True
@@ -231,7 +228,7 @@ class ViewTransaction(Reservation):
             self.is_key_freed = False
 
     @contextmanager
-    def _leaving_failure(self) -> Iterator[None]:
+    def _keeping_outer_block_failed(self) -> Iterator[None]:
         """Ends our block without rescuing the application's from a rollback mark or a failed statement."""
         is_marked, stays_aborted = self.connection.needs_rollback, False
         if self._block.is_innermost() and self.is_in_application_block():
