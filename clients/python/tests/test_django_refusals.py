@@ -1,0 +1,136 @@
+"""The package responds in place of a view that has not run, and the decorators around it can still use the database."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import wraps
+from threading import Event
+
+import pytest
+from comparison import events, new_key, rows
+from django.db import connection
+from django.db.transaction import atomic
+from django.http import HttpResponse
+from django.test import RequestFactory
+from django_support import add, sender
+from pg_idempotency.django import idempotent
+from test_django import KINDS
+from test_django_outer_blocks import hook
+
+protect = idempotent(scope=lambda _: "ada", mode="transaction")
+
+
+def post(view, headers, body="{}"):
+    return view(RequestFactory().post("/", body, content_type="application/json", headers=headers))
+
+
+def result(database, view, headers):
+    """Unlike `comparison.run`, this allows the open transaction of another request."""
+    database.execute("DELETE FROM entry")
+    events.clear()
+    return sender(view)(headers).status_code, rows(database), events
+
+
+@protect
+def order(request):
+    return add("order") and HttpResponse(status=201)
+
+
+@pytest.fixture
+def held(database):
+    """Yields the headers of a request in progress, and a function that ends that request with a rollback."""
+    headers, has_begun, may_end = new_key(), Event(), Event()
+
+    def hold():
+        try:
+            post(protect(lambda request: has_begun.set() or (may_end.wait() and HttpResponse(status=500))), headers)
+        finally:
+            has_begun.set()
+            connection.close()
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        holder = pool.submit(hold)
+        stack.callback(may_end.set)
+        has_begun.wait()
+        yield headers, lambda: may_end.set() or holder.result()
+
+
+@pytest.fixture(params=[400, 409, 422])
+def refused(request, database):
+    """The headers of a request to `order`, and the status that it gets in place of the view's."""
+    if request.param == 409:
+        return request.getfixturevalue("held")[0], 409
+    if request.param == 422:
+        assert post(protect(lambda request: HttpResponse(status=201)), headers := new_key(), "[]").status_code == 201
+        return headers, 422
+    return {"Idempotency-Key": "x" * 5000}, 400
+
+
+def around(call):
+    return lambda view: wraps(view)(lambda request: call(view, request))
+
+
+@around
+def locking(view, request):
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT pg_advisory_lock(8)")
+        try:
+            return view(request)
+        finally:
+            cursor.execute("SELECT pg_advisory_unlock(8)")
+
+
+@around
+def counting(view, request):
+    add("count")
+    hook("count")
+    return view(request)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("is_inside", [False, True], ids=["around the framework", "inside the framework"])
+def test_decorator_can_unlock(database, atomic_requests, refused, kind, is_inside):
+    view = KINDS[kind](locking(order)) if is_inside else locking(KINDS[kind](order))
+    try:
+        assert result(database, view, refused[0]) == (refused[1], [], [])
+        assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
+    finally:
+        connection.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("block", [lambda view: view, atomic], ids=["bare", "block"])
+def test_refusal_rolls_back_the_transaction_of_the_request(database, atomic_requests, refused, kind, block):
+    kept = [] if atomic_requests else ["count"]
+    assert result(database, counting(block(KINDS[kind](order))), refused[0]) == (refused[1], kept, kept)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("status", [202, 429])
+def test_own_response_of_a_decorator_keeps_its_writes(database, atomic_requests, refused, kind, status):
+    queueing = around(lambda view, request: view(request) and add("queued") and HttpResponse(status=status))
+    view = counting(queueing(KINDS[kind](order)))
+    assert result(database, view, refused[0]) == (status, ["count", "queued"], ["count"])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_decorator_can_wait_for_the_key(database, atomic_requests, held, kind):
+    """The view's own 409 is stored with its writes, although the refusal had the same status."""
+    headers, end_holder = held
+
+    @around
+    def waiting(view, request):
+        assert view(request).status_code == 409
+        end_holder()
+        return view(request)
+
+    view = waiting(KINDS[kind](protect(lambda request: add("conflict") and HttpResponse(status=409))))
+    assert result(database, view, headers) == (409, ["conflict"], [])
+    assert sender(KINDS[kind](order))(headers)["Idempotent-Replayed"] == "true"
+
+
+def test_refusal_of_one_item_leaves_the_others_of_a_batch(database, atomic_requests, refused):
+    def batch(request):
+        statuses = [post(order, headers).status_code for headers in (new_key(), refused[0])]
+        return HttpResponse(status=207 if statuses == [201, refused[1]] else 500)
+
+    assert result(database, batch, {}) == (207, ["order"], [])
