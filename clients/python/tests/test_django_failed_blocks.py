@@ -198,17 +198,27 @@ def test_aborted_block_runs_no_hook_of_the_view(database, kind, status, sent):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_decorator_can_return_to_its_savepoint_after_a_failed_statement(database, atomic_requests, kind):
+def test_success_cannot_hide_the_rollback_of_two_blocks(database, kind):
+    protected = django_view(lambda writer: add("view") and divide_and_respond(writer) and 201, None)
+    view = wraps(protected)(atomic(after("debit", atomic(savepoint=False)(protected))))
+    assert result(database, KINDS[kind](view), new_key()) == (500, [], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize(
+    ("atomic_requests", "has_block"), [(False, True), (True, True), (True, False)], indirect=["atomic_requests"]
+)
+def test_decorator_can_return_to_its_savepoint_after_a_failed_statement(database, atomic_requests, kind, has_block):
     protected = KINDS[kind](django_view(lambda writer: add("view") and divide_and_respond(writer), None))
 
-    @atomic
-    def view(request):
+    def undoing(request):
         add("access")
         savepoint = transaction.savepoint()
         response = protected(request)
         transaction.savepoint_rollback(savepoint)
         return add("audit") and response
 
+    view = atomic(undoing) if has_block else undoing
     assert [result(database, view, headers) for headers in ({}, new_key())] == [(403, ["access", "audit"], [])] * 2
 
 

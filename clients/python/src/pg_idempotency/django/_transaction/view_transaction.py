@@ -116,7 +116,8 @@ class ViewTransaction(Reservation):
         """A block around the decorator that succeeds commits only with the key. One that fails rolls back at once."""
         if has_raised or self.guard.must_roll_back():
             # A success must not hide the rollback that a caught error causes.
-            is_hidden = not (has_raised or self.raised or self.connection.needs_rollback)
+            # The mark is ours if an inner block has already ended that way.
+            is_hidden = not (has_raised or self.raised) and (self.lost_writes or not self.connection.needs_rollback)
             self._restart(end)
             self.raised, self.lost_writes = not is_hidden, is_hidden
             return
@@ -232,7 +233,7 @@ class ViewTransaction(Reservation):
         """Ends our block without rescuing the application's from a rollback mark or a failed statement."""
         is_marked, stays_aborted = self.connection.needs_rollback, False
         if self._block.is_innermost() and self.is_in_application_block():
-            stays_aborted = self._has_failed_statement and self._block.savepoint and self.guard.status() == ABORTED
+            stays_aborted = self._has_failed_statement and self.guard.status() == ABORTED
             if is_marked or stays_aborted:
                 self._block.forget_savepoints()
         if stays_aborted:
