@@ -17,6 +17,7 @@ from pg_idempotency import ConfigurationError
 from rest_framework.exceptions import ValidationError
 from test_django import KINDS
 from test_django_outer_blocks import after, hook, result, terminate
+from test_django_refusals import locking
 
 
 @atomic
@@ -233,6 +234,19 @@ def test_aborted_block_keeps_no_session_lock(database, atomic_requests, kind):
 
     try:
         assert result(database, atomic(KINDS[kind](django_view(handler, None))), new_key()) == (500, [], [])
+        assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
+    finally:
+        connection.close()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("is_inside", [False, True], ids=["around the framework", "inside the framework"])
+@pytest.mark.parametrize("handler", [lambda writer: writer.commit("COMMIT"), deadlock], ids=["rejection", "deadlock"])
+def test_failure_keeps_no_session_lock_of_a_decorator(database, atomic_requests, kind, is_inside, handler):
+    protected = django_view(handler, None)
+    view = KINDS[kind](locking(protected)) if is_inside else locking(KINDS[kind](protected))
+    try:
+        assert result(database, view, new_key())[0] >= 500
         assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
     finally:
         connection.close()
