@@ -1,13 +1,14 @@
 """After a database error or a rejection, no block around the decorator commits part of its work."""
 
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial, wraps
 
 import pytest
 from adapter_support import django_view
 from comparison import compare, new_key, reason, rows
 from django.core.exceptions import PermissionDenied
-from django.db import DataError, OperationalError, connection, transaction
+from django.core.handlers.base import BaseHandler
+from django.db import DatabaseError, DataError, OperationalError, connection, transaction
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import RequestFactory
@@ -250,3 +251,42 @@ def test_failure_keeps_no_session_lock_of_a_decorator(database, atomic_requests,
         assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
     finally:
         connection.close()
+
+
+@pytest.mark.parametrize("atomic_requests", [True], indirect=True)
+@pytest.mark.parametrize("calls", [1, 2])
+def test_unlock_of_a_decorator_runs_only_once(database, atomic_requests, calls):
+    """With one call, the decorator retries the unlock itself. Outer code holds the same lock."""
+    protected = django_view(divide_and_respond, None)
+
+    def view(request):
+        cursor.execute("SELECT pg_advisory_lock(8)")
+        savepoint = transaction.savepoint()
+        for _ in range(calls):
+            transaction.savepoint_rollback(savepoint)
+            response = protected(request)
+        with suppress(DatabaseError):
+            cursor.execute("SELECT pg_advisory_unlock(8)")
+        if calls == 1:
+            transaction.savepoint_rollback(savepoint)
+            cursor.execute("SELECT pg_advisory_unlock(8)")
+        return response
+
+    with closing(connection), connection.cursor() as cursor:
+        cursor.execute("SELECT pg_advisory_lock(8)")
+        assert result(database, view, new_key()) == (403, [], [])
+        cursor.execute("SELECT pg_advisory_unlock(8), pg_advisory_unlock(8)")
+        assert cursor.fetchone() == (True, False)
+
+
+def test_request_that_is_dispatched_again_leaves_no_execute_wrapper(database, atomic_requests):
+    def view(request):
+        if hasattr(request, "is_nested"):
+            return HttpResponse()
+        request.is_nested, handler = True, BaseHandler()
+        handler.load_middleware()
+        handler.get_response(request)
+        return django_view(deadlock, None)(request)
+
+    assert result(database, view, new_key()) == (503, [], [])
+    assert connection.execute_wrappers == []

@@ -7,11 +7,10 @@ from threading import Event
 
 import pytest
 from comparison import events, new_key, rows
-from django.db import connection
-from django.db.transaction import atomic
+from django.db import connection, connections
 from django.http import HttpResponse
 from django.test import RequestFactory
-from django_support import add, sender
+from django_support import Entry, add, sender
 from pg_idempotency.django import idempotent
 from test_django import KINDS
 from test_django_outer_blocks import hook
@@ -54,15 +53,15 @@ def held(database):
         yield headers, lambda: may_end.set() or holder.result()
 
 
-@pytest.fixture(params=[400, 409, 422])
+@pytest.fixture(params=["malformed", "too long", "in progress", "reused"])
 def refused(request, database):
     """The headers of a request to `order`, and the status that it gets in place of the view's."""
-    if request.param == 409:
+    if request.param == "in progress":
         return request.getfixturevalue("held")[0], 409
-    if request.param == 422:
+    if request.param == "reused":
         assert post(protect(lambda request: HttpResponse(status=201)), headers := new_key(), "[]").status_code == 201
         return headers, 422
-    return {"Idempotency-Key": "x" * 5000}, 400
+    return {"Idempotency-Key": '"unterminated' if request.param == "malformed" else "x" * 5000}, 400
 
 
 def around(call):
@@ -98,23 +97,21 @@ def test_decorator_can_unlock(database, atomic_requests, refused, kind, is_insid
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("block", [lambda view: view, atomic], ids=["bare", "block"])
-def test_refusal_rolls_back_the_transaction_of_the_request(database, atomic_requests, refused, kind, block):
-    kept = [] if atomic_requests else ["count"]
-    assert result(database, counting(block(KINDS[kind](order))), refused[0]) == (refused[1], kept, kept)
+def test_decorators_keep_their_writes(database, atomic_requests, refused, kind):
+    auditing = around(lambda view, request: (view(request), add("audit"))[0])
+    view = counting(auditing(KINDS[kind](order)))
+    assert result(database, view, refused[0]) == (refused[1], ["audit", "count"], ["count"])
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("status", [202, 429])
-def test_own_response_of_a_decorator_keeps_its_writes(database, atomic_requests, refused, kind, status):
-    queueing = around(lambda view, request: view(request) and add("queued") and HttpResponse(status=status))
-    view = counting(queueing(KINDS[kind](order)))
-    assert result(database, view, refused[0]) == (status, ["count", "queued"], ["count"])
+def test_server_error_rolls_back_the_transaction_of_the_request(database, atomic_requests, kind):
+    view = counting(KINDS[kind](idempotent(scope=lambda _: None, mode="transaction")(order.__wrapped__)))
+    kept = [] if atomic_requests else ["count"]
+    assert result(database, view, new_key()) == (500, kept, kept)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_decorator_can_wait_for_the_key(database, atomic_requests, held, kind):
-    """The view's own 409 is stored with its writes, although the refusal had the same status."""
     headers, end_holder = held
 
     @around
@@ -131,6 +128,22 @@ def test_decorator_can_wait_for_the_key(database, atomic_requests, held, kind):
 def test_refusal_of_one_item_leaves_the_others_of_a_batch(database, atomic_requests, refused):
     def batch(request):
         statuses = [post(order, headers).status_code for headers in (new_key(), refused[0])]
-        return HttpResponse(status=207 if statuses == [201, refused[1]] else 500)
+        return HttpResponse(status=max(statuses))
 
-    assert result(database, batch, {}) == (207, ["order"], [])
+    assert result(database, batch, {}) == (refused[1], ["order"], [])
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_adapter_of_another_database_does_not_store_the_409(database, atomic_requests, held, kind, monkeypatch):
+    headers, end_holder = held
+    monkeypatch.setitem(connections.settings, "other", dict(connections.settings["default"]))
+    outer = idempotent(scope=lambda _: "ada", mode="transaction", using="other", operation="other:v1")
+    writing = around(lambda view, request: Entry.objects.using("other").create(item="other") and view(request))
+    view = KINDS[kind](outer(writing(protect(order.__wrapped__))))
+    try:
+        assert result(database, view, headers) == (409, [], [])
+        end_holder()
+        assert result(database, view, headers) == (201, ["order", "other"], [])
+    finally:
+        connections["other"].close()
+        del connections["other"]

@@ -1,17 +1,34 @@
 """Converts the package's responses to those of Django."""
 
 from collections.abc import Collection
+from http import HTTPStatus
 
 from django.db import connections
 from django.http import HttpResponse
 
 from .._database.drivers import Django
+from .._http.status import is_server_error
 from .._http.stored import Response
+
+# An attribute of a `refusal`.
+_IS_REFUSAL = "_idempotency_refusal"
 
 
 def problem_response(problem: Response) -> HttpResponse:
     roll_back_request_transactions()
     return django_response(problem)
+
+
+def refusal(problem: Response) -> HttpResponse:
+    """Responds in place of a view that has not run. Like a replay, a 4xx leaves the transactions around it alone."""
+    response = problem_response(problem) if is_server_error(problem.status) else django_response(problem)
+    setattr(response, _IS_REFUSAL, True)
+    return response
+
+
+def is_in_progress(response: HttpResponse) -> bool:
+    """Whether this is the 409 of an inner adapter, which asks for a retry, unlike a view's own 409."""
+    return response.status_code == HTTPStatus.CONFLICT and hasattr(response, _IS_REFUSAL)
 
 
 def roll_back_request_transactions(*, keep: Collection[str] = ()) -> None:
