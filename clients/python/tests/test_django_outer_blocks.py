@@ -422,8 +422,7 @@ def test_second_run_that_finds_the_key_used_keeps_the_hook_between_the_runs(data
         return view(request)
 
     view, key = django_view(write_and_fail, None), new_key()
-    kept = [] if atomic_requests else ["between"]  # The package's rejections roll back ATOMIC_REQUESTS.
-    assert result(database, retrying(atomic(view), after_other_request), key) == (422, kept, kept)
+    assert result(database, retrying(atomic(view), after_other_request), key) == (422, ["between"], ["between"])
 
 
 @pytest.mark.parametrize("atomic_requests", [True], indirect=True)

@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import wraps
+from itertools import product
 from threading import Event
 
 import pytest
@@ -16,6 +17,8 @@ from test_django import KINDS
 from test_django_outer_blocks import hook
 
 protect = idempotent(scope=lambda _: "ada", mode="transaction")
+# In REST framework, a refusal is an exception. Like its own, it marks the transaction before outer decorators resume.
+RETURNING = ["django", "ninja"]
 
 
 def post(view, headers, body="{}"):
@@ -85,8 +88,7 @@ def counting(view, request):
     return view(request)
 
 
-@pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("is_inside", [False, True], ids=["around the framework", "inside the framework"])
+@pytest.mark.parametrize(("kind", "is_inside"), [*product(RETURNING, [False]), *product(KINDS, [True])])
 def test_decorator_can_unlock(database, atomic_requests, refused, kind, is_inside):
     view = KINDS[kind](locking(order)) if is_inside else locking(KINDS[kind](order))
     try:
@@ -96,11 +98,23 @@ def test_decorator_can_unlock(database, atomic_requests, refused, kind, is_insid
         connection.close()
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", RETURNING)
 def test_decorators_keep_their_writes(database, atomic_requests, refused, kind):
     auditing = around(lambda view, request: (view(request), add("audit"))[0])
     view = counting(auditing(KINDS[kind](order)))
     assert result(database, view, refused[0]) == (refused[1], ["audit", "count"], ["count"])
+
+
+@pytest.mark.parametrize("kind", ["rest_framework", "ninja"])
+def test_interrupted_decorator_rolls_back(database, atomic_requests, refused, kind):
+    @around
+    def marking(view, request):
+        mark = add("busy")
+        data = {"id": view(request)["id"]}
+        return mark.delete() and data
+
+    view = KINDS[kind](marking(protect(lambda request: {"id": 1})))
+    assert result(database, view, refused[0])[1] == ([] if atomic_requests else ["busy"])
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -110,7 +124,7 @@ def test_server_error_rolls_back_the_transaction_of_the_request(database, atomic
     assert result(database, view, new_key()) == (500, kept, kept)
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", RETURNING)
 def test_decorator_can_wait_for_the_key(database, atomic_requests, held, kind):
     headers, end_holder = held
 

@@ -26,6 +26,13 @@ def refusal(problem: Response) -> HttpResponse:
     return response
 
 
+def in_place_of_exception(response: HttpResponse) -> HttpResponse:
+    """Makes a refusal roll back as that exception would, because it may have interrupted a decorator's work."""
+    if hasattr(response, _IS_REFUSAL):
+        roll_back_request_transactions()
+    return response
+
+
 def is_in_progress(response: HttpResponse) -> bool:
     """Whether this is the 409 of an inner adapter, which asks for a retry, unlike a view's own 409."""
     return response.status_code == HTTPStatus.CONFLICT and hasattr(response, _IS_REFUSAL)

@@ -11,6 +11,7 @@ from inspect import currentframe
 from typing import Any
 
 from ..._support.replaced import enter_until, replaced
+from .._own_responses import in_place_of_exception
 from .._request import is_api_request
 from . import boundary
 from .reservation import Exchange
@@ -32,7 +33,8 @@ def replace(view: Any, response: Any) -> Any:
     """Responds without running the hooks of the view, if there is one. They expect a response of the handler."""
     if view is None:
         return response
-    view.handle_exception = view.finalize_response = lambda *_, **__: response
+    view.handle_exception = lambda *_, **__: in_place_of_exception(response)
+    view.finalize_response = lambda *_, **__: response
     raise boundary.Replaced(response)
 
 
@@ -53,7 +55,7 @@ def _override(exchange: Exchange, view: Any) -> None:
     def handle(error: Exception) -> Any:
         """Reports the exception to the exchange, and then calls the view's own handle_exception."""
         if exchange.replacement is not None:
-            return exchange.replacement
+            return in_place_of_exception(exchange.replacement)
         if exchange.has_problem_for(error):
             return exchange.replace_or_raise(error)
         try:
