@@ -1,7 +1,7 @@
 """The package responds in place of a view that has not run, and the decorators around it can still use the database."""
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import wraps
 from itertools import product
 from threading import Event
@@ -115,6 +115,18 @@ def test_interrupted_decorator_rolls_back(database, atomic_requests, refused, ki
 
     view = KINDS[kind](marking(protect(lambda request: {"id": 1})))
     assert result(database, view, refused[0])[1] == ([] if atomic_requests else ["busy"])
+
+
+def test_decorator_that_catches_the_refusal_rolls_back(database, atomic_requests, refused):
+    @around
+    def catching(view, request):
+        with suppress(Exception):
+            return view(request)
+        return HttpResponse(status=500)
+
+    kept = [] if atomic_requests else ["count"]
+    view = KINDS["rest_framework"](catching(counting(order)))
+    assert result(database, view, refused[0]) == (refused[1], kept, kept)
 
 
 @pytest.mark.parametrize("kind", KINDS)

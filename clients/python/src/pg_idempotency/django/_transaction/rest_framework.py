@@ -33,8 +33,7 @@ def replace(view: Any, response: Any) -> Any:
     """Responds without running the hooks of the view, if there is one. They expect a response of the handler."""
     if view is None:
         return response
-    view.handle_exception = lambda *_, **__: in_place_of_exception(response)
-    view.finalize_response = lambda *_, **__: response
+    view.handle_exception = view.finalize_response = lambda *_, **__: in_place_of_exception(response)
     raise boundary.Replaced(response)
 
 
@@ -55,7 +54,7 @@ def _override(exchange: Exchange, view: Any) -> None:
     def handle(error: Exception) -> Any:
         """Reports the exception to the exchange, and then calls the view's own handle_exception."""
         if exchange.replacement is not None:
-            return in_place_of_exception(exchange.replacement)
+            return exchange.replacement
         if exchange.has_problem_for(error):
             return exchange.replace_or_raise(error)
         try:
@@ -77,6 +76,8 @@ def _override(exchange: Exchange, view: Any) -> None:
         try:
             if exchange.replacement is None:
                 response = finalize_response(request, response, *args, **kwargs)
+            else:  # Not in `handle`, because a decorator may have caught `Replaced`.
+                in_place_of_exception(exchange.replacement)
             return exchange.finish(response)
         except Exception as error:
             if error is not exchange.violation:
