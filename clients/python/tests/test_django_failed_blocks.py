@@ -17,8 +17,8 @@ from ninja.errors import HttpError
 from pg_idempotency import ConfigurationError
 from rest_framework.exceptions import ValidationError
 from test_django import KINDS
+from test_django_early_problems import locking
 from test_django_outer_blocks import after, hook, result, terminate
-from test_django_refusals import locking
 
 
 @atomic

@@ -10,8 +10,8 @@ from .._database.drivers import Django
 from .._http.status import is_server_error
 from .._http.stored import Response
 
-# An attribute of a `refusal`.
-_IS_REFUSAL = "_idempotency_refusal"
+# An attribute of an `early_problem`.
+_IS_EARLY = "_idempotency_early_problem"
 
 
 def problem_response(problem: Response) -> HttpResponse:
@@ -19,23 +19,23 @@ def problem_response(problem: Response) -> HttpResponse:
     return django_response(problem)
 
 
-def refusal(problem: Response) -> HttpResponse:
+def early_problem(problem: Response) -> HttpResponse:
     """Responds in place of a view that has not run. Like a replay, a 4xx leaves the transactions around it alone."""
     response = problem_response(problem) if is_server_error(problem.status) else django_response(problem)
-    setattr(response, _IS_REFUSAL, True)
+    setattr(response, _IS_EARLY, True)
     return response
 
 
 def in_place_of_exception(response: HttpResponse) -> HttpResponse:
-    """Makes a refusal roll back as that exception would, because it may have interrupted a decorator's work."""
-    if hasattr(response, _IS_REFUSAL):
+    """Rolls back ATOMIC_REQUESTS for an `early_problem`, because the exception may have interrupted a decorator."""
+    if hasattr(response, _IS_EARLY):
         roll_back_request_transactions()
     return response
 
 
 def is_in_progress(response: HttpResponse) -> bool:
     """Whether this is the 409 of an inner adapter, which asks for a retry, unlike a view's own 409."""
-    return response.status_code == HTTPStatus.CONFLICT and hasattr(response, _IS_REFUSAL)
+    return response.status_code == HTTPStatus.CONFLICT and hasattr(response, _IS_EARLY)
 
 
 def roll_back_request_transactions(*, keep: Collection[str] = ()) -> None:

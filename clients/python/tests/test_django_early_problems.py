@@ -17,7 +17,7 @@ from test_django import KINDS
 from test_django_outer_blocks import hook
 
 protect = idempotent(scope=lambda _: "ada", mode="transaction")
-# In REST framework, a refusal is an exception. Like its own, it marks the transaction before outer decorators resume.
+# In REST framework, that 4xx is an exception. Like its own, it marks the transaction before outer decorators resume.
 RETURNING = ["django", "ninja"]
 
 
@@ -57,7 +57,7 @@ def held(database):
 
 
 @pytest.fixture(params=["malformed", "too long", "in progress", "reused"])
-def refused(request, database):
+def rejected(request, database):
     """The headers of a request to `order`, and the status that it gets in place of the view's."""
     if request.param == "in progress":
         return request.getfixturevalue("held")[0], 409
@@ -89,24 +89,24 @@ def counting(view, request):
 
 
 @pytest.mark.parametrize(("kind", "is_inside"), [*product(RETURNING, [False]), *product(KINDS, [True])])
-def test_decorator_can_unlock(database, atomic_requests, refused, kind, is_inside):
+def test_decorator_can_unlock(database, atomic_requests, rejected, kind, is_inside):
     view = KINDS[kind](locking(order)) if is_inside else locking(KINDS[kind](order))
     try:
-        assert result(database, view, refused[0]) == (refused[1], [], [])
+        assert result(database, view, rejected[0]) == (rejected[1], [], [])
         assert database.execute("SELECT pg_try_advisory_xact_lock(8)").fetchone() == (True,)
     finally:
         connection.close()
 
 
 @pytest.mark.parametrize("kind", RETURNING)
-def test_decorators_keep_their_writes(database, atomic_requests, refused, kind):
+def test_decorators_keep_their_writes(database, atomic_requests, rejected, kind):
     auditing = around(lambda view, request: (view(request), add("audit"))[0])
     view = counting(auditing(KINDS[kind](order)))
-    assert result(database, view, refused[0]) == (refused[1], ["audit", "count"], ["count"])
+    assert result(database, view, rejected[0]) == (rejected[1], ["audit", "count"], ["count"])
 
 
 @pytest.mark.parametrize("kind", ["rest_framework", "ninja"])
-def test_interrupted_decorator_rolls_back(database, atomic_requests, refused, kind):
+def test_interrupted_decorator_rolls_back(database, atomic_requests, rejected, kind):
     @around
     def marking(view, request):
         mark = add("busy")
@@ -114,10 +114,10 @@ def test_interrupted_decorator_rolls_back(database, atomic_requests, refused, ki
         return mark.delete() and data
 
     view = KINDS[kind](marking(protect(lambda request: {"id": 1})))
-    assert result(database, view, refused[0])[1] == ([] if atomic_requests else ["busy"])
+    assert result(database, view, rejected[0])[1] == ([] if atomic_requests else ["busy"])
 
 
-def test_decorator_that_catches_the_refusal_rolls_back(database, atomic_requests, refused):
+def test_decorator_that_catches_the_rejection_rolls_back(database, atomic_requests, rejected):
     @around
     def catching(view, request):
         with suppress(Exception):
@@ -126,7 +126,7 @@ def test_decorator_that_catches_the_refusal_rolls_back(database, atomic_requests
 
     kept = [] if atomic_requests else ["count"]
     view = KINDS["rest_framework"](catching(counting(order)))
-    assert result(database, view, refused[0]) == (refused[1], kept, kept)
+    assert result(database, view, rejected[0]) == (rejected[1], kept, kept)
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -151,12 +151,12 @@ def test_decorator_can_wait_for_the_key(database, atomic_requests, held, kind):
     assert sender(KINDS[kind](order))(headers)["Idempotent-Replayed"] == "true"
 
 
-def test_refusal_of_one_item_leaves_the_others_of_a_batch(database, atomic_requests, refused):
+def test_rejection_of_one_item_leaves_the_others_of_a_batch(database, atomic_requests, rejected):
     def batch(request):
-        statuses = [post(order, headers).status_code for headers in (new_key(), refused[0])]
+        statuses = [post(order, headers).status_code for headers in (new_key(), rejected[0])]
         return HttpResponse(status=max(statuses))
 
-    assert result(database, batch, {}) == (refused[1], ["order"], [])
+    assert result(database, batch, {}) == (rejected[1], ["order"], [])
 
 
 @pytest.mark.parametrize("kind", KINDS)
